@@ -116,7 +116,7 @@ linters:
         - pattern: ^os\.Exit$
           msg: only main ends the process
         - pattern: ^(broker\.Delivery\.Ack|(driver|inbox)\.(Store|Batch|Chainer)(\[.*\])?\.(Begin|Start|Finish|Park|Commit|CommitAndBegin))$
-          msg: the consumer begins, commits and acks only through its kernel, inbox/internal/txn
+          msg: the consumer begins, commits and acks only through its kernel, internal/loop/txn
     depguard:
       rules:
         # Which package may import which is a test: deps_test.go.

@@ -13,7 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -97,7 +97,7 @@ func (p *part) Health() inbox.Health {
 // New returns an App on a store of package inboxpgx or inboxsql, whose pool the caller still owns. It does not use the
 // database. It returns an error for a nil store, or if the meter provider rejects an instrument.
 func New[Tx any](store inbox.Store[Tx], cfg *Config) (*App[Tx], error) {
-	if nilptr.Is(store) {
+	if primitives.IsNil(store) {
 		return nil, errors.New("ackafter: store: must not be nil")
 	}
 	a := &App[Tx]{store: store, cfg: copyOf(cfg), state: inbox.StateIdle, started: make(chan struct{})}

@@ -9,8 +9,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
-	"github.com/ackafter/ackafter/internal/source/sourcelag"
+	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -92,7 +92,7 @@ func (a *App[Tx]) consuming(p *part, open Opener) func(ctx context.Context) erro
 			return nil // The stop has interrupted the wait for the broker.
 		case err != nil:
 			return fmt.Errorf("open the source: %w", err)
-		case nilptr.Is(source):
+		case primitives.IsNil(source):
 			return errors.New("open has returned neither a source nor an error")
 		}
 		if describer, ok := source.(broker.Describer); ok {
@@ -121,7 +121,7 @@ func (a *App[Tx]) watchSource(ctx context.Context, name string, source broker.De
 	return a.telemetry.WatchLag(name, func() (lags []inboxotel.Lag) {
 		lagCtx, cancel := context.WithTimeout(ctx, describeTimeout)
 		defer cancel()
-		for _, lag := range sourcelag.Of(lagCtx, source) {
+		for _, lag := range sourcelink.LagOf(lagCtx, source) {
 			lags = append(lags, inboxotel.Lag(lag))
 		}
 		return lags

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/handling/keyform"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // This file keeps a request from its handler until the App has checked the endpoint.
@@ -59,12 +59,12 @@ func (a *App[Tx]) admit(ctx context.Context, p *part) error {
 
 // keyCheck is the state of checkKeys for one part.
 type keyCheck struct {
-	form   keyform.Form
+	form   health.KeyForm
 	lock   chan struct{} // a channel, so that a context can cancel the wait for it
 	passed atomic.Bool
 }
 
-func newKeyCheck(form keyform.Form) *keyCheck {
+func newKeyCheck(form health.KeyForm) *keyCheck {
 	return &keyCheck{form: form, lock: make(chan struct{}, 1)}
 }
 
@@ -93,7 +93,7 @@ func (a *App[Tx]) checkKeys(ctx context.Context, p *part) error {
 		return errNoDatabase
 	}
 	err := p.keys.form.Check(ctx, a.store)
-	_, isMismatch := errors.AsType[*keyform.Mismatch](err)
+	_, isMismatch := errors.AsType[*health.KeyFormMismatch](err)
 	switch {
 	case isMismatch && !slices.Contains(a.cfg.ChangedKeys, p.name):
 		a.fail(&fatalError{fmt.Errorf("%w. To accept that instead, add the name to ackafter.Config.ChangedKeys", err)})

@@ -11,8 +11,8 @@ import (
 
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/keyform"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // SharedKeys is the caller for an endpoint whose callers may all see each other's responses, such as the services of one
@@ -53,11 +53,11 @@ func (a *App[Tx]) Middleware(name string, caller func(*http.Request) (string, er
 		mistakeIf(caller == nil, "caller: must not be nil, or callers could get each other's responses; pass ackafter.SharedKeys if they may"),
 		mistakeIf(c.Tenant != nil, "Config.Tenant: must be nil; pass that function as the caller"),
 	}
-	form := keyform.Form{Consumer: name, Tenants: keyform.NoTenants}
+	form := health.KeyForm{Consumer: name, Tenants: health.NoTenants}
 	if isShared := reflect.ValueOf(caller).Pointer() == reflect.ValueOf(SharedKeys).Pointer(); !isShared && caller != nil {
 		c.Tenant = caller
 		c.MultiTenant = true
-		form.Tenants = keyform.OnlyTenants
+		form.Tenants = health.OnlyTenants
 	}
 	c.StoreFlushed = true
 	c.Logger = cmp.Or(c.Logger, a.cfg.Logger)
@@ -103,7 +103,7 @@ func (m *Middleware[Tx]) Handler(next http.Handler) http.Handler {
 		m.app.note(m.part.String(), errors.New("handler: must not be nil"))
 	}
 	if next == nil || m.keys == nil {
-		return m.app.guard(&part{kind: m.part.kind, name: m.part.name, keys: newKeyCheck(keyform.Form{})}, nil)
+		return m.app.guard(&part{kind: m.part.kind, name: m.part.name, keys: newKeyCheck(health.KeyForm{})}, nil)
 	}
 	guarded := m.app.guard(m.part, m.keys.Handler(next))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

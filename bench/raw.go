@@ -12,7 +12,7 @@ import (
 	"github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/integration_test/orders"
-	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/process"
 )
 
 // The raw contestant sends the framework's SQL without the framework. It writes the same rows to the same table, and

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // DefaultRetention is how long keys are kept by default.
@@ -274,7 +274,7 @@ func (c *Config) validate(pool int) error {
 		_, outcomes := h.(inbox.OnOutcome)
 		_, retries := h.(inbox.OnRetry)
 		neverCalled := !outcomes && !retries
-		if nilptr.Is(h) || neverCalled {
+		if primitives.IsNil(h) || neverCalled {
 			return configError(fmt.Sprintf("Hooks[%d]", i), fmt.Sprintf("%T", h), "must be an inbox.OnOutcome or inbox.OnRetry")
 		}
 	}

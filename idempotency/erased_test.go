@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/idempotency"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // A client that is told of a failure may repeat its operation under a new key.

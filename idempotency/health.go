@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/health/responses"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // The causes of inbox.EndpointHealth.Responses, besides the outcomes and the codes.
@@ -26,12 +26,12 @@ func (m *Middleware[Tx]) Health() inbox.Health {
 
 // count counts the response to a request that has ended.
 func (m *Middleware[Tx]) count(e *exchange) {
-	r := responses.Response{Endpoint: cmp.Or(e.r.Pattern, m.name), Cause: e.cause, Verdict: responses.Refused, Request: e.sentKey}
+	r := health.Response{Endpoint: cmp.Or(e.r.Pattern, m.name), Cause: e.cause, Verdict: health.ResponseRefused, Request: e.sentKey}
 	switch e.cause {
 	case string(inbox.FirstAttempt):
-		r.Verdict = responses.Accepted
+		r.Verdict = health.ResponseAccepted
 	case string(inbox.Replay), CodeInFlight, causeHandlerRefused:
-		r.Verdict = responses.Neutral
+		r.Verdict = health.ResponseNeutral
 	}
 	m.responses.Count(r)
 }

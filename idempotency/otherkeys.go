@@ -4,17 +4,17 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/ackafter/ackafter/internal/handling/keyform"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // warnOfOtherKeys logs a warning if the stored keys show that Config.Tenant has been added or removed.
 func (m *Middleware[Tx]) warnOfOtherKeys(ctx context.Context) {
-	form := keyform.Form{Consumer: m.name}
+	form := health.KeyForm{Consumer: m.name}
 	switch {
 	case m.cfg.Tenant == nil:
-		form.Tenants = keyform.NoTenants
+		form.Tenants = health.NoTenants
 	case m.cfg.MultiTenant:
-		form.Tenants = keyform.OnlyTenants
+		form.Tenants = health.OnlyTenants
 	default: // Its Tenant may return "".
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // The query of a request counts like its body: it is part of the fingerprint, not of the key.

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func (s *shop) payAt(target, body string) reply {

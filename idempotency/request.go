@@ -13,9 +13,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/aftercommit"
-	"github.com/ackafter/ackafter/internal/handling/keylock"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -41,12 +40,12 @@ type exchange struct {
 	wait context.Context //nolint:containedctx // It is the request's.
 	rec  *recorder       // of the last run; nil before the first
 
-	guard  *keylock.Guard[inbox.Key, record] // set once the request holds its key's lock
-	claims int                               // how often the key's claim was tried
+	guard  *handling.KeyLock[inbox.Key, record] // set once the request holds its key's lock
+	claims int                                  // how often the key's claim was tried
 	chi    chiState
 
-	after aftercommit.Work // of all attempts
-	cause string           // of the response; a panic leaves causeHandlerFailed
+	after handling.AfterCommitWork // of all attempts
+	cause string                   // of the response; a panic leaves causeHandlerFailed
 }
 
 // The parts of a message key. The client's key comes first, so that operators can find it in the

@@ -8,10 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/aftercommit"
-	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // Timeouts of the middleware's own calls to the store.
@@ -34,9 +33,9 @@ type work[Tx any] struct {
 	ran      bool // the handler was called
 	rejected bool // see exchange.isRejection
 
-	scope      cause.Scope
-	registered aftercommit.List
-	pending    []aftercommit.Func // what the handler had registered when it returned
+	scope      handling.Scope
+	registered handling.AfterCommitList
+	pending    []handling.AfterCommitFunc // what the handler had registered when it returned
 
 	mu      sync.Mutex
 	batch   driver.Batch[Tx] // nil: none is open
@@ -116,7 +115,7 @@ func (w *work[Tx]) run() {
 		}()
 	}
 	ctx = context.WithValue(e.chi.restore(ctx), requestKey{}, e)
-	ctx = cause.With(ctx, cause.Cause{
+	ctx = handling.WithCause(ctx, handling.Cause{
 		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
 		After: &w.registered, Scope: &w.scope, Logger: w.middleware.cfg.Logger,
 	})
@@ -191,7 +190,7 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 	case err == nil:
 		w.exchange.after.Due = append(w.exchange.after.Due, w.pending...)
 	case errors.Is(err, inbox.ErrCommitUnknown):
-		aftercommit.LogDropped(ctx, w.middleware.cfg.Logger, w.pending, err)
+		handling.LogDroppedAfterCommit(ctx, w.middleware.cfg.Logger, w.pending, err)
 	}
 	return found, err
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/ackafter/ackafter/inbox/internal/names"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // validate checks a Config whose defaults are filled in.
@@ -61,8 +61,8 @@ func (c *Config) validate(poolSize int) error {
 	if err := c.Parking.validate(); err != nil {
 		return err
 	}
-	if !utf8.ValidString(c.Worker) || len(c.Worker) > names.MaxBytes || strings.ContainsRune(c.Worker, 0) {
-		return configError("Worker", strconv.Quote(fmt.Sprintf("%.40s", c.Worker)), fmt.Sprintf("must be valid UTF-8 without NUL, of at most %d bytes", names.MaxBytes))
+	if !utf8.ValidString(c.Worker) || len(c.Worker) > driver.MaxNameBytes || strings.ContainsRune(c.Worker, 0) {
+		return configError("Worker", strconv.Quote(fmt.Sprintf("%.40s", c.Worker)), fmt.Sprintf("must be valid UTF-8 without NUL, of at most %d bytes", driver.MaxNameBytes))
 	}
 	for i, h := range c.Hooks {
 		if !isHook(h) {

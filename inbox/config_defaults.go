@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/process"
 )
 
 // The defaults of Config.

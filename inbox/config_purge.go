@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // DefaultPurgeLimit and DefaultPurgeGrace are the defaults of Config.Purge, for other code that

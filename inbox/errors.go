@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/fingerprint"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // The errors of this package and of the stores. Test for them with errors.Is.

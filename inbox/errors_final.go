@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // errFinal matches the errors of Process and Park that every further call for the message would return too.
@@ -13,7 +13,7 @@ var errFinal = errors.New("inbox: final")
 // asFinal makes IsPermanent true for err, unless the caller is a handler. A handler may return the error as its
 // own, and that must neither end the attempts of its own message nor start a pipeline's compensations.
 func asFinal(ctx context.Context, err error) error {
-	if cause.From(ctx).After != nil {
+	if handling.CauseOf(ctx).After != nil {
 		return err
 	}
 	if own, ok := errors.AsType[*processError](err); ok { // Park recognizes it only without a wrapper.

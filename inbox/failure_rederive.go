@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/pause"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // This file handles a message whose key cannot be derived for now, as when a schema registry is down. Without a key

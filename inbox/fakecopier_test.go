@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func (s *fakeStore) LeaseCopies(_ context.Context, q driver.CopyRequest) ([]driver.ParkedRecord, error) {

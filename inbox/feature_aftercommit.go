@@ -4,8 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ackafter/ackafter/internal/handling/aftercommit"
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // ErrNoHandler is returned by AfterCommit for a context that does not come from a handler.
@@ -40,13 +39,13 @@ var errHandlerReturned = errors.New("inbox: after commit: the handler's run is o
 // The error is ErrNoHandler if ctx is not a handler's: code that also runs elsewhere can then call fn
 // itself. It is another error if fn is nil or the handler's run is over. fn is not called after an error.
 func AfterCommit(ctx context.Context, fn func(ctx context.Context) error) error {
-	from := cause.From(ctx)
+	from := handling.CauseOf(ctx)
 	switch {
 	case fn == nil:
 		return errors.New("inbox: after commit: function must not be nil")
 	case from.After == nil:
 		return ErrNoHandler
-	case !from.After.Add(aftercommit.Func{Call: fn, Tenant: from.Tenant, Consumer: from.Consumer, MessageKey: from.MessageKey}):
+	case !from.After.Add(handling.AfterCommitFunc{Call: fn, Tenant: from.Tenant, Consumer: from.Consumer, MessageKey: from.MessageKey}):
 		return errHandlerReturned
 	}
 	return nil
@@ -58,7 +57,7 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 	case err == nil:
 		tx.after.Committed()
 	case errors.Is(err, ErrCommitUnknown): // A later duplicate does not show which run has committed.
-		aftercommit.LogDropped(ctx, tx.consumer.cfg.Logger, tx.after.Pending, err)
+		handling.LogDroppedAfterCommit(ctx, tx.consumer.cfg.Logger, tx.after.Pending, err)
 	}
 }
 
@@ -66,6 +65,6 @@ func (tx *transaction[Tx]) resolveAfterCommit(ctx context.Context, err error) {
 // cannot pile up.
 func (r *runner[Tx]) runAfterCommit(tx *transaction[Tx]) {
 	if len(tx.after.Due) > 0 {
-		r.consumer.afterCommit.Run(cause.With(r.workCtx, cause.Cause{Committed: true}), r.consumer.cfg.Logger, tx.after.Due)
+		r.consumer.afterCommit.Run(handling.WithCause(r.workCtx, handling.Cause{Committed: true}), r.consumer.cfg.Logger, tx.after.Due)
 	}
 }

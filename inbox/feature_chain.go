@@ -3,7 +3,7 @@ package inbox
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // This file chains the transactions of a busy worker: the claim of its next message shares a round trip with COMMIT.

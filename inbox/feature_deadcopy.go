@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/deadcopy"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/job"
 )
 
 // The headers of a copy of a dead letter, see Parking.CopyDead. They replace headers with the
@@ -43,12 +43,12 @@ const (
 const maxCopyError = 500
 
 // newCopier returns the job that publishes the copies, or nil if this process publishes none.
-func (r *runner[Tx]) newCopier() *deadcopy.Copier {
+func (r *runner[Tx]) newCopier() *job.Copier {
 	c := r.consumer
 	if c.copier == nil || c.cfg.Parking.Poll <= 0 {
 		return nil
 	}
-	return deadcopy.New(deadcopy.Config{
+	return job.NewCopier(job.CopierConfig{
 		Env: r.env(), Store: c.copier, Publish: c.publishCopies, Interval: c.cfg.Parking.Poll, Timeout: c.cfg.AckTimeout,
 		OnRound: func(copied, failed int, err error) {
 			notify(r.workCtx, c.cfg.Hooks, OnDeadCopy.OnDeadCopy, DeadCopyEvent{Consumer: c.name, Copied: copied, Failed: failed, Err: err})

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/txn"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 )
 
 // errFiltered is the error of derive for a message that Config.Filter has rejected.
@@ -20,7 +20,7 @@ func (c *Consumer[Tx]) applyFilter(m *broker.Message) error {
 	}
 	var accepted bool
 	err := protect(func() (err error) {
-		accepted, err = compat.ReadOrPayload(m, c.cfg.Filter)
+		accepted, err = webhookfingerprint.ReadOrPayload(m, c.cfg.Filter)
 		return err
 	})
 	switch {

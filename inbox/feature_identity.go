@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -36,7 +36,7 @@ func keylessID(m *broker.Message) string {
 			}
 		}
 	}
-	h := cause.Hash(parts...)
+	h := handling.Hash(parts...)
 	h.Write([]byte(id)) // The id has no length prefix, to match the names that are already stored.
 	return column.Keyless(h.Sum(nil))
 }
@@ -58,7 +58,7 @@ func millis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 // message key, and has a tenant only if all its messages share it.
 func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message, stopping <-chan struct{}) context.Context {
 	m := messages[0]
-	from := cause.Cause{Tenant: m.Tenant, Consumer: m.Consumer, Logger: c.cfg.Logger, Stopping: stopping}
+	from := handling.Cause{Tenant: m.Tenant, Consumer: m.Consumer, Logger: c.cfg.Logger, Stopping: stopping}
 	switch {
 	case len(messages) == 1:
 		from.MessageKey = m.MessageKey
@@ -66,10 +66,10 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 	case slices.ContainsFunc(messages, func(other *Message) bool { return other.Tenant != m.Tenant }):
 		from.Tenant = ""
 	}
-	return cause.WithRun(ctx, from, tx, c.setup.identity, func(tenant, key string) (cause.Origin, bool) {
+	return handling.WithRun(ctx, from, tx, c.setup.identity, func(tenant, key string) (handling.Origin, bool) {
 		i := slices.IndexFunc(messages, func(m *Message) bool { return m.MessageKey == key && m.Tenant == tenant })
 		if i < 0 {
-			return cause.Origin{}, false
+			return handling.Origin{}, false
 		}
 		return c.origin(messages[i])
 	})
@@ -79,11 +79,11 @@ func (c *Consumer[Tx]) withCause(ctx context.Context, tx Tx, messages []*Message
 // an id, a time or a position, that differs for a later event with the same key. It prefers the data that
 // duplicates are most likely to share, and returns false if the message has none. The hash must never
 // change between releases.
-func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
-	of := func(at time.Time, kind string, evidence ...string) (cause.Origin, bool) {
+func (c *Consumer[Tx]) origin(m *Message) (handling.Origin, bool) {
+	of := func(at time.Time, kind string, evidence ...string) (handling.Origin, bool) {
 		unique := kind != "event time" && kind != "id"
 		parts := []string{m.Tenant, m.Consumer, c.originKey(m, unique), millis(at), kind}
-		return cause.Origin{Time: at, Sum: cause.Sum(append(parts, evidence...)...)}, true
+		return handling.Origin{Time: at, Sum: handling.Sum(append(parts, evidence...)...)}, true
 	}
 	d := m.delivered
 	fingerprint := string(m.fingerprint)
@@ -91,7 +91,7 @@ func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 		value, _ := d.Headers.Get(name)
 		return string(value)
 	}
-	upstream := header(cause.HeaderID)
+	upstream := header(handling.HeaderID)
 	if at, ok := timeOfUUID(upstream); ok {
 		return of(at, "outbox", upstream, fingerprint)
 	}
@@ -118,16 +118,16 @@ func (c *Consumer[Tx]) origin(m *Message) (cause.Origin, bool) {
 	if keysExpire {
 		hasTime = !timestamp.OrZero(sent).IsZero() // A placeholder recurs too.
 	}
-	evidence := cause.Evidence{HasTime: hasTime, HasPosition: position != "", HasID: id != "", IsWebhook: isWebhook(d), KeysExpire: keysExpire}
+	evidence := handling.Evidence{HasTime: hasTime, HasPosition: position != "", HasID: id != "", IsWebhook: isWebhook(d), KeysExpire: keysExpire}
 	switch {
 	case !evidence.Suffices():
-		return cause.Origin{}, false
+		return handling.Origin{}, false
 	case position != "":
 		return of(sent, "position", source, position, fingerprint)
 	case id != "" || !sent.IsZero():
 		return of(sent, "id", id, fingerprint)
 	}
-	return cause.Origin{}, false
+	return handling.Origin{}, false
 }
 
 var uuid7Pattern = regexp.MustCompile(`^([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)

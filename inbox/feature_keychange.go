@@ -6,16 +6,15 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
-	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/txn"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // This file implements Config.PreviousKey. The old release knows only the previous key. The new release claims both
-// keys in one transaction, and labels its rows, see package workerlabel. The row that it writes under the previous key is
+// keys in one transaction, and labels its rows, see column.KeyChange. The row that it writes under the previous key is
 // called an alias row, or a marker in what is stored and shown. Three rules follow from that:
 //
 //   - A row that the old release wrote under the previous key decides as it did before.
@@ -69,7 +68,7 @@ func (c *Consumer[Tx]) derivePrevious(m *broker.Message, newKey string) (*previo
 	if c.cfg.PreviousKey == nil {
 		return nil, nil
 	}
-	key, err := compat.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.cfg.PreviousKey, m) })
+	key, err := webhookfingerprint.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.cfg.PreviousKey, m) })
 	if isOutage(err) || isPostponed(err) {
 		return nil, fmt.Errorf("inbox: derive previous key: %w", err)
 	}
@@ -147,7 +146,7 @@ func (c *Consumer[Tx]) writtenByNewRelease(row *Record) bool {
 	return row != nil && c.keyChange.Wrote(row.Worker)
 }
 
-func isAliasRow(row *Record) bool { return row != nil && workerlabel.IsAlias(row.Worker) }
+func isAliasRow(row *Record) bool { return row != nil && column.IsAlias(row.Worker) }
 
 // withRetryAdvice adds to the error of a conflict under the previous key what a retry would do.
 func withRetryAdvice(conflict error, t *task, first *Record) error {

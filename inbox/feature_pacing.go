@@ -1,25 +1,25 @@
 package inbox
 
-import "github.com/ackafter/ackafter/internal/source/sourceflow"
+import "github.com/ackafter/ackafter/internal/sourcelink"
 
 // perWorker is how many messages a paced Run holds for each worker at least: one to run, and one to run next.
 const perWorker = 2
 
 // newReceiver offers pacing to the source, unless the user has set Config.MaxInFlight. See lanes.Queue.Pace.
-func (r *runner[Tx]) newReceiver() *sourceflow.Receiver {
+func (r *runner[Tx]) newReceiver() *sourcelink.Receiver {
 	cfg := r.consumer.cfg
 	if !r.consumer.given.mayPace {
-		return new(sourceflow.Receiver)
+		return new(sourcelink.Receiver)
 	}
 	least := perWorker * cfg.Workers
 	if r.consumer.bulk {
 		least = max(least, cfg.Workers*cfg.BatchSize)
 	}
-	demand := func() sourceflow.Demand {
+	demand := func() sourcelink.Demand {
 		runnable, blocked, fitting := r.queue.Wanted()
-		return sourceflow.Demand{Runnable: runnable, Least: least, Blocked: blocked, Fitting: fitting}
+		return sourcelink.Demand{Runnable: runnable, Least: least, Blocked: blocked, Fitting: fitting}
 	}
-	return &sourceflow.Receiver{BeginPacing: func(leastRequest int) func() sourceflow.Demand {
+	return &sourcelink.Receiver{BeginPacing: func(leastRequest int) func() sourcelink.Demand {
 		r.queue.Pace(least, leastRequest)
 		return demand
 	}}

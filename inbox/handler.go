@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/ackafter/ackafter/inbox/internal/compat"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 )
 
 // Handler does the work for one message. Its writes through tx are committed together with the
@@ -50,7 +50,7 @@ func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error)
 		if len(m.Body) == 0 {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: the message has no body", v))
 		}
-		body := cmp.Or(compat.FormPayload(&m.Message), &m.Message).Body
+		body := cmp.Or(webhookfingerprint.FormPayload(&m.Message), &m.Message).Body
 		if err := json.Unmarshal(jsontext.TrimBOM(body), &v); err != nil {
 			return Permanent(fmt.Errorf("inbox: decode body as %T: %s", v, jsontext.WithoutValue(err).Error()))
 		}

@@ -8,12 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/losses"
-	"github.com/ackafter/ackafter/internal/health/outsidewindow"
-	"github.com/ackafter/ackafter/internal/health/responses"
-	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 const (
@@ -311,8 +309,8 @@ func (h Health) Warnings() []string {
 			stuck++
 		}
 	}
-	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.retryingWarnings(), h.endpointWarnings(), losses.Warnings(h.Losses))
-	all = append(all, losses.SequenceWarnings(h.LaggingSequences)...)
+	all := slices.Concat(h.flowWarnings(), h.clashWarnings(), h.workWarnings(), h.retryingWarnings(), h.endpointWarnings(), health.LossWarnings(h.Losses))
+	all = append(all, health.SequenceWarnings(h.LaggingSequences)...)
 	all = slices.Concat(all, h.databaseWarnings(), h.formerNameWarnings())
 	if stuck > 0 {
 		all = append(all, fmt.Sprintf("%d handlers are stuck", stuck))
@@ -339,7 +337,7 @@ func (h Health) Warnings() []string {
 		all = append(all, fmt.Sprintf("the router has not read the event type of any message with %q", definition))
 	}
 	for _, source := range h.OutsideWindow[:min(len(h.OutsideWindow), 10)] { // Keep the responses to probes short.
-		all = append(all, fmt.Sprintf("most messages of %q are refused as outside the window. %s", source, outsidewindow.Advice(h.Consumer, source)))
+		all = append(all, fmt.Sprintf("most messages of %q are refused as outside the window. %s", source, health.OutsideWindowAdvice(h.Consumer, source)))
 	}
 	if h.SourceThrottled {
 		all = append(all, "the broker throttles a source: raise its quota")
@@ -384,8 +382,8 @@ func (c *Consumer[Tx]) Health() Health {
 	h.PauseNearWindow = slices.ContainsFunc(h.Pauses, c.isNearWindow)
 	h.PausesUnreadable = c.gate.Unreadable()
 	h.AtConnectionLimit = c.gate.RecentlyAtLimit()
-	h.MessagesLost = errors.Is(h.SourceErr, survived.ErrLoss)
-	for _, endpoint := range responses.Of(c).Health() {
+	h.MessagesLost = errors.Is(h.SourceErr, sourcelink.ErrSurvivedLoss)
+	for _, endpoint := range health.ResponsesOf(c).Health() {
 		h.HTTP = append(h.HTTP, EndpointHealth(endpoint))
 	}
 	failing := c.health.failures.Streak(failingReason)

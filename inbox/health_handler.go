@@ -6,8 +6,8 @@ import (
 	"path"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // maxShown is how many of the oldest running handlers, blocked lanes and losses a response lists.
@@ -90,7 +90,7 @@ type consumerResponse struct {
 	PoolFull         float64           `json:"pool_full_seconds,omitempty"`
 	BlockedLanes     []laneResponse    `json:"blocked_lanes,omitempty"`
 	Outbox           []outboxResponse  `json:"outbox,omitempty"`
-	Losses           []losses.JSON     `json:"losses,omitempty"`
+	Losses           []health.LossJSON `json:"losses,omitempty"`
 
 	Error       string `json:"error,omitempty"`
 	PauseError  string `json:"pause_error,omitempty"`
@@ -186,7 +186,7 @@ func consumerHealth(h Health, details bool) consumerResponse {
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),
 		PoolFull: secondsSince(h.PoolFullSince), Filtered: h.Filtered, Skipped: h.Skipped,
 		Running: len(h.Handlers), LastSuccess: h.LastSuccess.UTC(), LastError: h.LastError.UTC(), LastErrorKind: h.LastErrorKind,
-		Losses: losses.AsJSON(losses.OpenFirst(h.Losses, maxShown)),
+		Losses: health.LossesAsJSON(health.OpenLossesFirst(h.Losses, maxShown)),
 	}
 	for _, p := range h.Pauses {
 		c.Pauses = append(c.Pauses, newPauseResponse(p, details))

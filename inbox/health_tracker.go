@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/lanes"
-	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/loop/lanes"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -23,7 +23,7 @@ type healthTracker struct {
 	lastProgress  atomic.Int64 // likewise, without the messages that failed
 	poolFullSince atomic.Int64 // likewise
 	unplaced      atomic.Int64 // handled messages that had neither a position nor an event time
-	outside       outsidewindow.Watch
+	outside       health.OutsideWindowWatch
 	ignored       ignoredMessages
 	postponed     postponedMessages
 	shortage      shortage
@@ -47,7 +47,7 @@ type runHealth struct {
 	stopping context.Context
 	queue    *lanes.Queue[*task]
 	source   broker.Source
-	receiver *sourceflow.Receiver
+	receiver *sourcelink.Receiver
 	maxBytes int64         // Config.MaxInFlightBytes
 	lends    time.Duration // see broker.Lender; 0: unknown
 

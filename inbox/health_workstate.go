@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/dbwatch"
-	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -92,7 +92,7 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 		w.resumed = time.Now()
 	}
 	w.paused = s.paused
-	w.sourceDown = sinceWhen(survived.Ongoing(s.sourceErr), w.sourceDown)
+	w.sourceDown = sinceWhen(sourcelink.OngoingErrors(s.sourceErr), w.sourceDown)
 	if s.oldest.IsZero() {
 		w.waiting = time.Time{}
 	} else { // Messages that time out are parked and replaced by younger ones, which is no progress.
@@ -116,7 +116,7 @@ func (w *workState) next(s *workSample) driver.WorkStatus {
 		w.status.Reason = challengingReason
 	}
 	if w.status.Reason == "" {
-		w.status.Reason = dbwatch.RowSecurityReason(s.health.RestrictedTables) // The policy may be meant, so the state stays.
+		w.status.Reason = health.RowSecurityReason(s.health.RestrictedTables) // The policy may be meant, so the state stays.
 	}
 	return w.status
 }

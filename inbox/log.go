@@ -5,7 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/column"
 )
 
 func (c *Consumer[Tx]) logOutcome(ctx context.Context, t *task, e OutcomeEvent) {

@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // planClaims chooses the keys to claim, each at most once. A second message with the same key and

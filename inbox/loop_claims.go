@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/txn"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 )
 
 // claimResult is the entry that decides about a message, and the index of its claim.
@@ -135,7 +135,7 @@ func (c *Consumer[Tx]) resolveConflict(t *task, e Entry) Entry {
 	if e.Outcome != Conflict {
 		return e
 	}
-	for sum := range compat.EquivalentFingerprints(t.message, c.cfg.Fingerprint) {
+	for sum := range webhookfingerprint.EquivalentFingerprints(t.message, c.cfg.Fingerprint) {
 		if bytes.Equal(sum, e.Stored.Fingerprint) {
 			e.Outcome = Replay
 			break
@@ -191,7 +191,7 @@ func (tx *transaction[Tx]) seenBefore(ctx context.Context, t *task, e claimResul
 	t.result = result{kind: resultDone, outcome: e.Outcome, first: e.Stored}
 	t.proof = tx.db.Found(e.index)
 	if wasResolved := tx.db.Entries()[e.index].Outcome == Conflict; wasResolved { // See resolveConflict.
-		t.proof = tx.db.FoundEquivalent(e.index, compat.EquivalentFingerprints(t.message, tx.consumer.cfg.Fingerprint))
+		t.proof = tx.db.FoundEquivalent(e.index, webhookfingerprint.EquivalentFingerprints(t.message, tx.consumer.cfg.Fingerprint))
 	}
 	if e.Stored != nil {
 		t.result.value = e.Stored.Result

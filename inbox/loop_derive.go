@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/eventlist"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -63,11 +62,11 @@ func (c *Consumer[Tx]) deriveTenant(m *broker.Message, claim *driver.Claim) erro
 	if c.cfg.Tenant == nil {
 		return nil
 	}
-	tenant, err := compat.ReadOrPayload(m, c.cfg.Tenant)
+	tenant, err := webhookfingerprint.ReadOrPayload(m, c.cfg.Tenant)
 	if err != nil {
 		return fmt.Errorf("inbox: tenant: %w", err)
 	}
-	if err := names.CheckTenant(tenant); err != nil {
+	if err := driver.CheckTenant(tenant); err != nil {
 		return err
 	}
 	claim.Tenant = tenant
@@ -85,7 +84,7 @@ func (c *Consumer[Tx]) deriveTimeAndFingerprint(m *broker.Message, claim *driver
 	}
 	if c.cfg.Fingerprint == nil {
 		claim.Fingerprint = defaultFingerprint(m)
-	} else if claim.Fingerprint, err = compat.ReadOrPayload(m, c.cfg.Fingerprint); err != nil {
+	} else if claim.Fingerprint, err = webhookfingerprint.ReadOrPayload(m, c.cfg.Fingerprint); err != nil {
 		return fmt.Errorf("inbox: fingerprint: %w", err)
 	}
 	if len(claim.Fingerprint) > maxFingerprint {
@@ -118,13 +117,13 @@ func declaredFingerprint(m *broker.Message) []byte {
 }
 
 func (c *Consumer[Tx]) messageKey(m *broker.Message) (string, error) {
-	return compat.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.key, m) })
+	return webhookfingerprint.ReadOrPayload(m, func(m *broker.Message) (string, error) { return keyfunc.Derive(c.key, m) })
 }
 
 // eventTime applies Config.EventTime, which must be set. It returns the zero time for a placeholder. The
 // broker's time does not replace it: that would move the horizon past events that are still on their way.
 func (c *Consumer[Tx]) eventTime(m *broker.Message) (time.Time, error) {
-	at, err := compat.ReadOrPayload(m, c.cfg.EventTime)
+	at, err := webhookfingerprint.ReadOrPayload(m, c.cfg.EventTime)
 	isPlaceholder := err == nil && timestamp.IsPlaceholder(at)
 	if errors.Is(err, timestamp.ErrPlaceholder) || isPlaceholder {
 		return time.Time{}, nil

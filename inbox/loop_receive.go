@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/lanes"
-	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/lanes"
+	"github.com/ackafter/ackafter/internal/loop/pause"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // settle acks the messages of a transaction, or decides when they run again. It reports whether the server has

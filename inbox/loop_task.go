@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/crashguard"
-	"github.com/ackafter/ackafter/inbox/internal/lanes"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/loop/lanes"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // task is one message in the loop.
@@ -31,11 +31,11 @@ type task struct {
 	knownOutcome Outcome
 
 	// The others belong to optional features.
-	leader   *task            // the earlier message of the batch that this one duplicates
-	previous *previousKey     // nil without Config.PreviousKey
-	copyOf   int64            // the dead letter that the message claims to be a copy of, until redriveAll has checked that
-	marks    crashguard.Marks // see feature_crashguard.go
-	payload  *broker.Message  // replaces message for the handler, see switchToPayload
+	leader   *task           // the earlier message of the batch that this one duplicates
+	previous *previousKey    // nil without Config.PreviousKey
+	copyOf   int64           // the dead letter that the message claims to be a copy of, until redriveAll has checked that
+	marks    job.CrashMarks  // see feature_crashguard.go
+	payload  *broker.Message // replaces message for the handler, see switchToPayload
 }
 
 // retryState is what a message keeps from one transaction to the next.

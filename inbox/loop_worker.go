@@ -6,9 +6,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/ackafter/ackafter/inbox/internal/crashguard"
-	"github.com/ackafter/ackafter/inbox/internal/pause"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/loop/pause"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -110,7 +110,7 @@ func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError
 		return failed
 	}
 	switch {
-	case errors.Is(err, crashguard.ErrStopped):
+	case errors.Is(err, job.ErrGuardStopped):
 		for _, t := range tx.tasks {
 			t.result = result{}
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/health/formername"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // observer is told what has become of a message. It must not change that. One of its functions may be nil.
@@ -149,7 +149,7 @@ func notify[H Hook, Event any](ctx context.Context, hooks []Hook, method func(H,
 // after the run.
 func (c *Consumer[Tx]) onHandle(ctx context.Context, ms []*Message) (run context.Context, ends handleEnds) {
 	for _, m := range ms {
-		c.formerNames.Note(ctx, formername.Trace{Source: m.Source})
+		c.formerNames.Note(ctx, driver.NameTrace{Source: m.Source})
 	}
 	for _, h := range c.cfg.Hooks {
 		h, ok := h.(OnHandle)

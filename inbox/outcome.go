@@ -1,6 +1,6 @@
 package inbox
 
-import "github.com/ackafter/ackafter/inbox/driver"
+import "github.com/ackafter/ackafter/internal/driver"
 
 // Outcome says what happened to a message. The values appear in logs, metrics and SQL, and do not
 // change between releases.

@@ -3,8 +3,8 @@ package inbox
 import (
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // historyOf collects the facts for precautionFor. t comes from the parked table, and its keys are derived.

@@ -2,7 +2,7 @@ package inbox
 
 import (
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // The duplicate of a handled event is a conflict if another event has reused its expired key. A retry would run it again, once the

@@ -2,9 +2,8 @@ package inbox
 
 import (
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // A conflict is usually an event that has not run, so a retry runs it once the key has expired. Some rows of a key suggest
@@ -24,7 +23,7 @@ func (t *task) noteSuspectConflict(p *driver.Parked) {
 	}
 	// An alias row has the fingerprint of only the first event that the new release has handled with this previous key.
 	newReleaseMayHaveRunIt := isAliasRow(first) && t.previous == nil
-	mayHaveRunCorrected := workerlabel.IsCorrected(first.Worker)
+	mayHaveRunCorrected := column.IsCorrected(first.Worker)
 	// This happens after a change of Config.Fingerprint.
 	isSameRecord := first.Position.Known && first.Position == t.claim.Position && first.Source == t.claim.Source
 	if newReleaseMayHaveRunIt || mayHaveRunCorrected || isSameRecord {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/job"
-	"github.com/ackafter/ackafter/inbox/internal/txn"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/loop/txn"
 )
 
 // This file writes a message to the parked table, for a later attempt or as a dead letter.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 func TestOperatorsPause(t *testing.T) {
@@ -152,7 +152,7 @@ type following struct {
 func (s *following) SetFlow(flow broker.Flow) { s.flow.Store(int64(flow)) }
 
 func (s *following) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	sourceflow.Register(ctx, s)
+	sourcelink.RegisterFollower(ctx, s)
 	return s.Source.Receive(ctx, limit)
 }
 

@@ -6,10 +6,9 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/aftercommit"
-	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // processTries is how often Process runs a message that keeps meeting contention.
@@ -64,8 +63,8 @@ func (c *Consumer[Tx]) process(ctx context.Context, t *task) (Result, error) {
 	if likely := c.likelyFingerprints(t); len(likely) > 1 {
 		c.findStored(ctx, t, likely) // So that success removes an earlier delivery's parked row.
 	}
-	var due []aftercommit.Func
-	defer func(ctx context.Context) { cause.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
+	var due []handling.AfterCommitFunc
+	defer func(ctx context.Context) { handling.AfterRequest(ctx, &c.afterCommit, c.cfg.Logger, due) }(ctx)
 	ctx = connbudget.With(ctx, connbudget.Use{Owner: c.name, Workers: c.given.workers})
 	var unknown error // the ErrCommitUnknown of an earlier try
 	for try := 1; ; try++ {

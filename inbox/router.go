@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/internal/compat"
+	"github.com/ackafter/ackafter/internal/webhookfingerprint"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -37,7 +37,7 @@ func Router[Tx any](eventType keyfunc.Func, routes Routes[Tx]) Handler[Tx] {
 	routes = maps.Clone(routes)
 	reader := &typeReader{definition: eventType.Definition()}
 	return func(ctx context.Context, tx Tx, m *Message) error {
-		name, err := compat.ReadOrPayload(&m.Message, eventType.Key)
+		name, err := webhookfingerprint.ReadOrPayload(&m.Message, eventType.Key)
 		reader.note(m, err)
 		if err != nil {
 			name = ""
@@ -98,7 +98,7 @@ func (r Routes[Tx]) Filter(eventType keyfunc.Func) func(m *broker.Message) (bool
 		if isNil(eventType) {
 			return false, errors.New("the function that reads the event type is nil")
 		}
-		name, err := compat.ReadOrPayload(m, eventType.Key)
+		name, err := webhookfingerprint.ReadOrPayload(m, eventType.Key)
 		switch {
 		case err == nil:
 			h, _ := r.find(name)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -17,8 +17,8 @@ import (
 // groupSource is a source that can be withdrawn, as those for Kafka can.
 type groupSource struct {
 	broker.Source
-	presence.Handle
-	presence presence.Switch
+	sourcelink.PresenceHandle
+	presence sourcelink.PresenceSwitch
 }
 
 func (s *groupSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
@@ -72,13 +72,13 @@ func TestSourceIsWithdrawnWithoutDatabase(t *testing.T) {
 }
 
 // runInGroup starts a consumer on a groupSource.
-func (r *rig) runInGroup(wrapped bool) *presence.Switch {
+func (r *rig) runInGroup(wrapped bool) *sourcelink.PresenceSwitch {
 	c, err := inbox.New(r.store, "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(r.t)})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	member := &groupSource{Source: r.queue.Source()}
-	member.Handle = presence.NewHandle(&member.presence)
+	member.PresenceHandle = sourcelink.NewPresenceHandle(&member.presence)
 	var source broker.Source = member
 	if wrapped {
 		source = struct{ broker.Source }{member}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/source/sourcelag"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 var (
@@ -23,7 +23,7 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 	}
 	intake.Tell(ctx, intake.Source{Lanes: lanes, Framing: int(s.cfg.Framing)})
 	st := s.Stats()
-	sourcelag.Tell(ctx, st.lags)
+	sourcelink.TellLag(ctx, st.lags)
 	d := broker.Description{Group: s.name, Lag: -1}
 	if st.Joined && len(st.Partitions) == 0 {
 		d.Lag = 0
@@ -52,9 +52,9 @@ func (p *Publisher) Describe(context.Context) broker.Description {
 	return broker.Description{Endpoints: []string{"kafka:" + p.topic}, Lag: -1}
 }
 
-func (st Stats) lags() (lags []sourcelag.Lag) {
+func (st Stats) lags() (lags []sourcelink.PartitionLag) {
 	for _, p := range st.Partitions {
-		lags = append(lags, sourcelag.Lag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
+		lags = append(lags, sourcelink.PartitionLag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
 	}
 	return lags
 }

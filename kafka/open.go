@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Open joins a consumer group and returns a Source for the topics.
@@ -66,7 +66,7 @@ func newSource(brokers []string, group string, topics []string, cfg *Config) *So
 		ids:    consume.NewTopicIDs(), checkpoints: consume.Checkpoints{Group: group},
 	}
 	s.checkpoints.Reader = groupReader{s}
-	s.presenceHandle = presence.NewHandle(&s.presence)
+	s.presenceHandle = sourcelink.NewPresenceHandle(&s.presence)
 	s.cluster = newCluster(s.dialer, brokers, topics)
 	s.coordinator = newCoordinator(s.cluster, group)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)

@@ -12,7 +12,7 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Source receives messages from topics as a member of a consumer group. It implements broker.Source.
@@ -41,7 +41,7 @@ type Source struct {
 
 	life     *adapter.SourceLifecycle
 	running  sync.WaitGroup
-	presence presence.Switch
+	presence sourcelink.PresenceSwitch
 
 	mu        sync.Mutex
 	members   *group      // the latest membership

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // counters are a source's running totals.
@@ -117,7 +117,7 @@ func (s *Source) Health() error {
 	errs := []error{err}
 	switch {
 	case s.presence.Withdrawn():
-		errs = append(errs, fmt.Errorf("kafka: %w", presence.ErrWithdrawn))
+		errs = append(errs, fmt.Errorf("kafka: %w", sourcelink.ErrWithdrawn))
 		commitErr = nil
 	case groupErr != nil:
 		errs = append(errs, fmt.Errorf("kafka: not in the group: %w", groupErr))

@@ -4,11 +4,11 @@ import (
 	"context"
 	"sync"
 
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // presenceHandle gives the embedded field an unexported name.
-type presenceHandle = presence.Handle
+type presenceHandle = sourcelink.PresenceHandle
 
 // takePart serves the group until ctx is canceled, which is when the source closes. It stays out of the group while the consumer
 // cannot use its database.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/source/schemaheader"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // confluentHeader is the length of the registry's prefix: a zero byte and a
@@ -68,7 +68,7 @@ func stripConfluent(name string, body []byte) ([]byte, error) {
 // schema header, so First skipped the registry frames of a message without a prefix. Where
 // another alternative gives a key, that key is still used.
 func (p firstPart) keyBesideSchemaHeader(dst []byte, m *broker.Message) ([]byte, bool) {
-	if _, found := schemaheader.Find(m.Headers); !found || len(m.Body) == 0 || m.Body[0] == 0 {
+	if _, found := sourcelink.SchemaHeader(m.Headers); !found || len(m.Body) == 0 || m.Body[0] == 0 {
 		return dst, false
 	}
 	for _, alternative := range p.parts {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/source/schemaheader"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Frame is one layer around a message's payload: a prefix, a compression, an
@@ -95,7 +95,7 @@ func (l *layer) Strip(m *broker.Message) (*broker.Message, error) {
 	case m.Body == nil:
 		return nil, missing(l.name, "", ruleNoBody)
 	}
-	if _, found := schemaheader.Find(m.Headers); found && l.registry {
+	if _, found := sourcelink.SchemaHeader(m.Headers); found && l.registry {
 		return new(*m), nil
 	}
 	if len(m.Body) == 0 {

@@ -9,8 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/pollrest"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
@@ -32,7 +31,7 @@ const (
 func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
 	logged := false
-	var pacer pollrest.Pacer
+	var pacer retry.PollPacer
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		started := time.Now()
 		moved, err := r.moveOnce(pacer.Measure(ctx), senders)
@@ -50,7 +49,7 @@ func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 		case err != nil:
 			delay = backoff.Next()
 		case moved == movedBacklog:
-			delay = max(min(took, pollrest.Longest), minPollDelay)
+			delay = max(min(took, retry.LongestRest), minPollDelay)
 		case moved == movedSome:
 			delay = max(restAfter(ctx, &pacer, took), minPollDelay) // More may be due.
 		default:
@@ -94,7 +93,7 @@ func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved
 		last := &rows[len(rows)-1]
 		r.expected.add(name, last.Message.ID)
 		moved = max(moved, movedSome)
-		isLate := time.Since(timestamp.Latest(last.DueAt, last.Message.Time)) > 2*pollrest.Longest
+		isLate := time.Since(timestamp.Latest(last.DueAt, last.Message.Time)) > 2*retry.LongestRest
 		if len(rows) == r.cfg.BatchSize || isLate {
 			moved = movedBacklog
 		}

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/adapter"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 const (

@@ -10,9 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/dbwatch"
-	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -25,8 +24,8 @@ const unrelayedAfter = time.Minute
 type healthTracker struct {
 	log       *slog.Logger
 	pauses    *pauses
-	sequences *losses.Sequences
-	monitor   *dbwatch.Monitor
+	sequences *health.Sequences
+	monitor   *health.DatabaseMonitor
 
 	mu           sync.Mutex
 	state        inbox.Health // without Outbox
@@ -46,7 +45,7 @@ type destinationState struct {
 	refusals    workstate.Failures[int64] // by row
 }
 
-func newHealthTracker(log *slog.Logger, p *pauses, sequences *losses.Sequences) *healthTracker {
+func newHealthTracker(log *slog.Logger, p *pauses, sequences *health.Sequences) *healthTracker {
 	return &healthTracker{
 		log: log, pauses: p, sequences: sequences,
 		state: inbox.Health{Consumer: "outbox", State: inbox.StateIdle}, destinations: map[string]*destinationState{},

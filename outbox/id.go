@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // headerDeduplication is stored with a message whose id is derived, and is sent as its deduplication id, not
@@ -36,7 +36,7 @@ var tracingHeader = regexp.MustCompile(`^(traceparent|tracestate|baggage|b3|uber
 // any other difference, which therefore has to change the id.
 func series(m *Message, identity, way, tenant string) []string {
 	parts := []string{m.Destination, string(m.Key), m.Lane}
-	if identity == cause.LegacyIdentity {
+	if identity == handling.LegacyIdentity {
 		return parts
 	}
 	parts = append(parts, identity, way, tenant)
@@ -51,7 +51,7 @@ func series(m *Message, identity, way, tenant string) []string {
 }
 
 // identity returns the identity for the ids of a handler's run, or "" if they have to be random.
-func (o *Outbox[Tx]) identity(run *cause.Run) string {
+func (o *Outbox[Tx]) identity(run *handling.Run) string {
 	cfg := &o.relay.cfg
 	if run == nil || cfg.Identity != "" {
 		return cfg.Identity
@@ -62,7 +62,7 @@ func (o *Outbox[Tx]) identity(run *cause.Run) string {
 			cfg.Logger.Warn("outbox: the database has no identity, so receivers cannot recognize messages that a restore repeats",
 				slog.String("advice", "Set Config.Identity, or store a unique text in inbox_schema.outbox_identity and restart."))
 		})
-	case cause.LegacyIdentity:
+	case handling.LegacyIdentity:
 		o.identityWarning.Do(func() {
 			cfg.Logger.Warn("outbox: the database keeps its legacy ids, which are equal at two sites and ignore headers",
 				slog.String("advice", `Set Config.Identity to a name for this database, or to "legacy" to keep these ids.`))
@@ -72,11 +72,11 @@ func (o *Outbox[Tx]) identity(run *cause.Run) string {
 }
 
 // messageID returns the id with which m is added in tx. A derived id must never change between releases.
-func (o *Outbox[Tx]) messageID(tx Tx, m *Message, way string, from cause.Cause) (id string, derived bool) {
+func (o *Outbox[Tx]) messageID(tx Tx, m *Message, way string, from handling.Cause) (id string, derived bool) {
 	if m.ID != "" {
 		return m.ID, false
 	}
-	var origin cause.Origin
+	var origin handling.Origin
 	if identity := o.identity(from.Run); identity != "" {
 		origin, derived = from.Next(tx, series(m, identity, way, cmp.Or(m.Tenant, from.Tenant))...)
 	}
@@ -88,5 +88,5 @@ func (o *Outbox[Tx]) messageID(tx Tx, m *Message, way string, from cause.Cause) 
 	if ms := origin.Time.UnixMilli(); ms > 0 {
 		copy(origin.Sum[:], binary.BigEndian.AppendUint64(nil, uint64(ms))[2:])
 	}
-	return cause.UUID(7, origin.Sum), derived
+	return handling.UUID(7, origin.Sum), derived
 }

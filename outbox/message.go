@@ -13,15 +13,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/text/destination"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // The headers that the relay sets. They replace headers with the same names.
 const (
 	// HeaderID is the message's id, which is the same each time it is sent.
-	HeaderID = cause.HeaderID
+	HeaderID = handling.HeaderID
 	// HeaderCause is the key of the message or HTTP request that caused this one, shortened if it has
 	// more than 512 bytes. It is absent without a cause, and with Config.OmitCause.
 	HeaderCause = "ackafter-cause"
@@ -95,7 +94,7 @@ func (m *Message) ownHeaders() broker.Headers {
 }
 
 // record returns the row for m, which has its id.
-func (m *Message) record(id string, from cause.Cause, trace broker.Headers) driver.OutboxRecord {
+func (m *Message) record(id string, from handling.Cause, trace broker.Headers) driver.OutboxRecord {
 	headers := m.ownHeaders()
 	if !slices.ContainsFunc(headers, named("traceparent")) {
 		headers = append(headers, trace...)
@@ -145,7 +144,7 @@ func named(names ...string) func(broker.Header) bool {
 }
 
 // traceHeaders returns the trace context of ctx, or else that of the cause.
-func traceHeaders(ctx context.Context, cfg *Config, from cause.Cause) broker.Headers {
+func traceHeaders(ctx context.Context, cfg *Config, from handling.Cause) broker.Headers {
 	var current, copied broker.Headers
 	if cfg.TraceHeaders != nil {
 		current = cfg.TraceHeaders(ctx)
@@ -184,7 +183,7 @@ func traceID(headers broker.Headers) []byte {
 
 func validate(row *driver.OutboxRecord, maxBytes int) error {
 	m := &row.Message
-	if err := destination.Check(row.Destination); err != nil {
+	if err := driver.CheckDestination(row.Destination); err != nil {
 		return fmt.Errorf("%w: Destination: %w", ErrInvalid, err)
 	}
 	if err := checkIdentity(row.Tenant, m.ID); err != nil {

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -32,7 +32,7 @@ func (o Opener) Publish(ctx context.Context, messages ...*broker.Message) error 
 
 func (o Opener) open(ctx context.Context) (broker.Publisher, error) {
 	p, err := o(ctx)
-	if err == nil && nilptr.Is(p) {
+	if err == nil && primitives.IsNil(p) {
 		err = errors.New("outbox: the Opener returned no publisher")
 	}
 	return p, err

@@ -6,16 +6,15 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/dbwatch"
-	"github.com/ackafter/ackafter/internal/health/heartbeat"
-	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/process"
 )
 
 // report sends the heartbeats with the state and the target of each destination, until ctx is canceled.
 func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, senders map[string]*sender, failure func() error) {
-	reporter := heartbeat.Reporter{
+	reporter := health.Heartbeat{
 		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox", Failure: failure,
 		DatabaseIsDown: func() bool { return r.health.snapshot().Paused },
 		OnClash:        func(own *driver.Instance, target string) { r.health.clashes(own.Destination, target) },
@@ -26,7 +25,7 @@ func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, sende
 				if !relayed {
 					continue
 				}
-				target := heartbeat.Describe(ctx, *s.target.Load())
+				target := health.Describe(ctx, *s.target.Load())
 				i := driver.Instance{Destination: d.Destination, Endpoints: target.Endpoints, Lag: -1}
 				i.Pause = workstate.PauseReport(d.Pause != nil, h.PausesUnreadable)
 				workstate.Set(&i, d.Work)
@@ -60,11 +59,11 @@ func (d *destinationState) status(h *inbox.Health) driver.WorkStatus {
 
 // withRowSecurity corrects a state that rests on what the role can see. Row-level security on the outbox may be meant,
 // as for a relay of one tenant. So the destination is stuck only until a message has passed the policy.
-func (d *destinationState) withRowSecurity(s driver.WorkStatus, database *dbwatch.State) driver.WorkStatus {
+func (d *destinationState) withRowSecurity(s driver.WorkStatus, database *health.DatabaseState) driver.WorkStatus {
 	if s.Reason != "" {
 		return s
 	}
-	s.Reason = dbwatch.RowSecurityReason(database.Restricted)
+	s.Reason = health.RowSecurityReason(database.Restricted)
 	seesNothing := s.State == driver.Idle && d.confirmedAt.Before(database.RestrictedSince)
 	if seesNothing && slices.Contains(database.Restricted, "inbox_outbox") {
 		return workstate.New(driver.Stuck, database.RestrictedSince, s.Reason, nil)

@@ -11,9 +11,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/pollrest"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -37,7 +36,7 @@ type sender struct {
 	due         dueLanes                         // shared with the mover
 	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat
 	delayed     delayedLanes
-	pacer       pollrest.Pacer // of the scans
+	pacer       retry.PollPacer // of the scans
 
 	requestTimeout time.Duration // as the publisher has reported it with a failure
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // CallOptions say how to continue after a call whose outcome is unknown. With nil, or with neither

@@ -3,7 +3,7 @@ package pipeline
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Once runs a step at most once, such as an e-mail that is better lost than sent twice. It commits a

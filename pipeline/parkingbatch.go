@@ -7,7 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // A run holds a lease instead of a transaction. But the consumer also needs transactions in which no handler runs, to park

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // This file has the rules by which a run changes its state. docs/pipelines.md shows them to users.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Undo registers a compensation for the steps before it, such as releasing a reservation or refunding

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // inflight tracks the messages of one channel from their arrival until their ack or nack is sent. It
@@ -71,7 +71,7 @@ type entry struct {
 }
 
 // recalled reports whether its last delivery was revoked.
-func (e *entry) recalled() bool { return chans.IsClosed(e.recall) }
+func (e *entry) recalled() bool { return primitives.IsClosed(e.recall) }
 
 func newInflight(settler broker.Settler, cfg *Config, offsets *progress, wake, kick func()) *inflight {
 	l := &inflight{

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Open returns a Source that consumes from a queue.
@@ -74,7 +74,7 @@ func newSource(addresses []address, queue string, cfg *Config) *Source {
 	if cfg.Stream != nil {
 		s.offsets = newProgress()
 	}
-	s.buffer = &sourceflow.Buffer{Bytes: s.bufferedBytes}
+	s.buffer = &sourcelink.Buffer{Bytes: s.bufferedBytes}
 	s.counts.Store(cfg.Declare != nil && cfg.Declare.Type == QueueQuorum)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	return s

@@ -5,13 +5,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // A demand that passes the prefetch count within rampTime of the last change is still rising, so the next step is larger.
 const rampTime = 500 * time.Millisecond
 
-// pace is the prefetch count that follows a consumer's demand, see sourceflow.Demand. Its methods may be called concurrently.
+// pace is the prefetch count that follows a consumer's demand, see sourcelink.Demand. Its methods may be called concurrently.
 //
 // The broker applies a count only to a new AMQP consumer, so the count changes in few, large steps; see channel.followPace.
 // For fast handlers and four workers it goes from 8 to about 50 and then to its maximum. It does not fall while the queue is
@@ -20,14 +20,14 @@ type pace struct {
 	most int
 
 	mu      sync.Mutex
-	demand  func() sourceflow.Demand // nil until a consumer paces itself
+	demand  func() sourcelink.Demand // nil until a consumer paces itself
 	count   int
 	changed time.Time
 }
 
 // begin follows the caller of Receive, if that paces itself.
 func (p *pace) begin(ctx context.Context) {
-	demand := sourceflow.Compete(ctx)
+	demand := sourcelink.Compete(ctx)
 	if demand == nil {
 		return
 	}
@@ -41,7 +41,7 @@ func (p *pace) begin(ctx context.Context) {
 }
 
 // read returns the demand, and whether the count has changed within rampTime. paced is false if there is no demand to follow.
-func (p *pace) read(now time.Time) (d sourceflow.Demand, ramping, paced bool) {
+func (p *pace) read(now time.Time) (d sourcelink.Demand, ramping, paced bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.demand == nil {
@@ -77,7 +77,7 @@ func (p *pace) fitBeside(held int) {
 }
 
 // memoryLeft returns how many messages fit besides the held ones. As in the consumer, the last one may exceed the limit.
-func memoryLeft(d sourceflow.Demand, held int) int { return d.Fitting - max(held-1, 0) }
+func memoryLeft(d sourcelink.Demand, held int) int { return d.Fitting - max(held-1, 0) }
 
 // usage is what a channel has unacked.
 type usage struct {
@@ -93,7 +93,7 @@ func (u usage) capacity() int { return u.prefetch + u.earlier }
 
 // grownCount returns the count for a new AMQP consumer, if blocked messages or fast handlers leave the workers short of
 // messages and a new consumer would help. Otherwise it returns 0.
-func grownCount(d sourceflow.Demand, u usage, most int, ramping bool) int {
+func grownCount(d sourcelink.Demand, u usage, most int, ramping bool) int {
 	blocked := min(d.Blocked, u.held()) // The demand also counts parked messages.
 	usable := u.capacity() - blocked
 	if u.prefetch >= most || !isClearlyAbove(d.Runnable, usable) {

@@ -11,7 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // item is a message on its way to the broker.
@@ -345,7 +345,7 @@ func (pc *publishChannel) blocked() (why string, is bool) {
 }
 
 // isDead reports whether the channel has ended.
-func (pc *publishChannel) isDead() bool { return chans.IsClosed(pc.dead) }
+func (pc *publishChannel) isDead() bool { return primitives.IsClosed(pc.dead) }
 
 // shut ends the channel and its connection.
 func (pc *publishChannel) shut(ctx context.Context) error {

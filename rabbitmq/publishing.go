@@ -13,7 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // maxShort is the maximum length of an AMQP short string.
@@ -57,7 +57,7 @@ func withLogin(p amqp.Publishing, login string) amqp.Publishing {
 // isFromOutbox reports whether a relay sends m. It also recognizes a message that a user's wrapper has
 // rebuilt without FromOutbox, which would otherwise miss the queues of its CC and BCC.
 func isFromOutbox(m *broker.Message) bool {
-	_, hasOutboxID := m.Headers.Get(cause.HeaderID)
+	_, hasOutboxID := m.Headers.Get(handling.HeaderID)
 	copiedByInbox := m.RetainFromNow && m.DeduplicationID == ""
 	rebuilt := hasOutboxID && m.Source == "" && !copiedByInbox
 	return m.FromOutbox || rebuilt

@@ -13,7 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
@@ -31,7 +31,7 @@ type Source struct {
 	counts     atomic.Bool // the broker counts deliveries
 	wantsPace  bool        // Config.Prefetch is unset, and the order does not matter
 	mayPace    atomic.Bool // see inspectQueue
-	buffer     *sourceflow.Buffer
+	buffer     *sourcelink.Buffer
 
 	life       *adapter.SourceLifecycle
 	running    sync.WaitGroup
@@ -68,8 +68,8 @@ var _ broker.Source = (*Source)(nil)
 // ErrNotAMQP, ErrLogin, ErrVHost, ErrForbidden, ErrLocked and ErrMismatch once they have lasted for 30
 // s. These errors are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	sourceflow.Register(ctx, s)
-	sourceflow.RegisterBuffer(ctx, s.buffer)
+	sourcelink.RegisterFollower(ctx, s)
+	sourcelink.RegisterBuffer(ctx, s.buffer)
 	if s.mayPace.Load() {
 		s.window.pace.begin(ctx)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/internal/source/sqsmessage"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // The headers for system attributes. They cannot collide with a sender's attributes, whose names must

@@ -16,8 +16,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/source/sqsmessage"
+	"github.com/ackafter/ackafter/internal/handling"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // The limits of SQS for a message.
@@ -86,7 +86,7 @@ func (it *item) setBody(body []byte, r *rest) {
 
 // addedByOutbox lists the outbox's own headers. If there are too few attributes for all headers, these
 // move to AttributeRest first, in this order.
-var addedByOutbox = []string{"ackafter-cause", "baggage", "tracestate", "traceparent", cause.HeaderID}
+var addedByOutbox = []string{"ackafter-cause", "baggage", "tracestate", "traceparent", handling.HeaderID}
 
 // setHeaders turns as many headers as possible into attributes, and adds the others to r. If r is
 // needed, one attribute stays free for r.
@@ -110,7 +110,7 @@ func (it *item) setHeaders(headers broker.Headers, r *rest) {
 	if !all || count > maxAttributes {
 		most--
 	}
-	if _, fromOutbox := headers.Get(cause.HeaderID); fromOutbox {
+	if _, fromOutbox := headers.Get(handling.HeaderID); fromOutbox {
 		for _, name := range addedByOutbox {
 			if i := slices.IndexFunc(headers, func(h broker.Header) bool { return h.Name == name }); count > most && i >= 0 && fits[i] {
 				fits[i] = false

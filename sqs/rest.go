@@ -2,7 +2,7 @@ package sqs
 
 import (
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/source/sqsmessage"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // AttributeRest is the message attribute in which a Publisher sends the parts of a message

@@ -2,7 +2,7 @@ package sqs
 
 import (
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/source/sqsmessage"
+	"github.com/ackafter/ackafter/internal/sqsmessage"
 )
 
 // The headers for the metadata of an SNS notification.

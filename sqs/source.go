@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Source receives messages from a queue. It implements broker.Source. Create it with Open. Only one
@@ -53,7 +53,7 @@ var _ broker.Source = (*Source)(nil)
 // After Close it returns broker.ErrClosed. It returns ErrNoQueue, ErrForbidden and ErrLogin once they
 // have lasted for 30 s, and these are final. A limit below 1 is an error that is not final.
 func (s *Source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	sourceflow.CompeteForBatches(ctx, s.leastRequest()) // The caller then lowers limit.
+	sourcelink.CompeteForBatches(ctx, s.leastRequest()) // The caller then lowers limit.
 	defer func() { s.inflight.want(0, time.Now()) }()
 	return s.life.Receive(ctx, limit, s.take)
 }

@@ -5,9 +5,9 @@
 # shellcheck disable=SC2034
 set_part() {
   case $1 in
-  . | cmd/ackafter | cmd/ackafter/internal/* | integration_test/upgrade) part=compat ;;
+  . | cmd/ackafter | internal/cli* | internal/replay* | integration_test/upgrade) part=compat ;;
 
-  inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | inbox/driver* | inbox/internal/dialect*) part=stores ;;
+  inbox/inboxpgx | inbox/inboxsql | inbox/inboxtest | internal/driver* | internal/sqlstore/dialect*) part=stores ;;
   migrations | integration_test/migrations | integration_test/pgpool | integration_test/plans) part=stores ;;
   integration_test/database | recipes/differential) part=stores ;;
 
@@ -20,7 +20,7 @@ set_part() {
   integration_test/chaos) part=chaos ;;
   integration_test/ledgers) part=ledgers ;;
   integration_test/failoverledger) part=failovers ;;
-  integration_test/swarm | inbox/internal/histories) part=swarm ;;
+  integration_test/swarm | internal/loop/histories) part=swarm ;;
   examples/shop | integration_test/shop | integration_test/app) part=shop ;;
 
   *) part=core ;;

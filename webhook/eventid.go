@@ -11,7 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/fingerprint"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -26,7 +26,7 @@ type idReader func(h http.Header, m *broker.Message) (string, error)
 
 // newIDReader validates the fields of a Sender that name its events. signedID is the id that its Proof defines, or nil.
 func newIDReader(s *Sender, signedID func(http.Header) (string, error)) (idReader, error) {
-	hasID := !nilptr.Is(s.ID)
+	hasID := !primitives.IsNil(s.ID)
 	switch {
 	case s.NoID && hasID:
 		return nil, errors.New("the fields ID and NoID exclude each other")

@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
 	"github.com/ackafter/ackafter/fingerprint"
-	"github.com/ackafter/ackafter/internal/handling/eventlist"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -43,7 +43,7 @@ func newEventReader(s *Sender, proof *checker) (_ *eventReader, err error) {
 		ambiguity: proof.ambiguity, hasRandomIDs: s.NoID,
 	}
 	e.reply.Header = s.Reply.Header.Clone()
-	if !nilptr.Is(s.ID) {
+	if !primitives.IsNil(s.ID) {
 		e.declaredID = s.ID
 		e.idFields = fieldsOfID(s.ID, s.hasList())
 	}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/handling/eventlist"
-	"github.com/ackafter/ackafter/internal/handling/keylock"
-	"github.com/ackafter/ackafter/internal/health/responses"
+	"github.com/ackafter/ackafter/internal/eventlist"
+	"github.com/ackafter/ackafter/internal/handling"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -84,7 +84,7 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	sender.warnOfWeaknesses(c.Logger)
 	receiveList, keyOf := eventlist.Of(consumer)
 	return &endpoint{
-		consumer: consumer, receiveList: receiveList, keyOf: keyOf, responses: responses.Of(consumer),
+		consumer: consumer, receiveList: receiveList, keyOf: keyOf, responses: health.ResponsesOf(consumer),
 		verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout(), sender: sender, paths: newPathWatch(consumer, &c, sender),
 	}, nil
 }
@@ -98,13 +98,13 @@ type endpoint struct {
 	receiveList eventlist.Func
 	keyOf       eventlist.KeyFunc
 	paths       *pathWatch // nil if no path gets a warning
-	responses   *responses.Counter
+	responses   *health.ResponseCounter
 	verifier    Verifier
 	sender      *scheme // only for its settings
 	cfg         Config
 	key         keyfunc.Func
-	wait        time.Duration                 // how long to wait for a running request with the same event
-	locks       keylock.Map[string, struct{}] // a partner may resend an event that is in progress
+	wait        time.Duration                       // how long to wait for a running request with the same event
+	locks       handling.KeyLocks[string, struct{}] // a partner may resend an event that is in progress
 
 	freeTextWarning sync.Once
 }
@@ -250,7 +250,7 @@ func (e *endpoint) refuse(w http.ResponseWriter, r *http.Request, endpoint strin
 		level = slog.LevelError // This is a bug in the receiving program.
 	}
 	attrs := []slog.Attr{slog.String("endpoint", endpoint), slog.Int("status", answer.status), slog.Any("error", answer.err)}
-	var response responses.Response
+	var response health.Response
 	response.Cause, response.Verdict = answer.cause()
 	if event != nil {
 		attrs = append(attrs, slog.String("event", event.ID))

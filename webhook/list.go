@@ -12,7 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/eventlist"
 )
 
 // runListFor is how long a request with many events starts handlers. It stores the other events, so that the response

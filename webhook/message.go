@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/handling/eventlist"
+	"github.com/ackafter/ackafter/internal/eventlist"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/handling/keyform"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // warnOfOtherKeys logs a warning if the stored keys show that Config.Endpoint has changed from a path to a name, or back.
@@ -17,7 +17,7 @@ func (e *endpoint) warnOfOtherKeys(ctx context.Context, name string, m *broker.M
 		return
 	}
 	byPath := strings.HasPrefix(name, "/")
-	form := keyform.Form{Consumer: key.Consumer, ByPath: byPath, ByName: !byPath}
+	form := health.KeyForm{Consumer: key.Consumer, ByPath: byPath, ByName: !byPath}
 	if mismatch := form.Glance(ctx, e.consumer); mismatch != nil {
 		e.cfg.Logger.WarnContext(ctx, "webhook: the form of the keys has changed", slog.Any("error", mismatch))
 	}

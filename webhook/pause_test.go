@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/webhook"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/health/responses"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // The causes of inbox.EndpointHealth.Responses, besides the outcomes.
@@ -26,30 +26,30 @@ var causeOfStatus = map[int]string{
 }
 
 // accepted describes a 2xx response. A request of many events counts under the outcome of its first.
-func accepted(event Event, outcomes []inbox.Outcome) responses.Response {
+func accepted(event Event, outcomes []inbox.Outcome) health.Response {
 	switch {
 	case event.isChallenge():
-		return responses.Response{Cause: causeChallenge, Verdict: responses.Challenge}
+		return health.Response{Cause: causeChallenge, Verdict: health.ResponseChallenge}
 	case len(outcomes) == 0:
-		return responses.Response{Cause: causeNoEvents, Verdict: responses.Challenge}
+		return health.Response{Cause: causeNoEvents, Verdict: health.ResponseChallenge}
 	}
-	return responses.Response{Cause: string(outcomes[0]), Verdict: responses.Accepted}
+	return health.Response{Cause: string(outcomes[0]), Verdict: health.ResponseAccepted}
 }
 
-func (r *refusal) cause() (string, responses.Verdict) {
+func (r *refusal) cause() (string, health.ResponseVerdict) {
 	switch {
 	case r.status == http.StatusMethodNotAllowed:
-		return "wrong_method", responses.Neutral
+		return "wrong_method", health.ResponseNeutral
 	case errors.Is(r.err, inbox.ErrInFlight):
-		return string(inbox.InFlight), responses.Neutral
+		return string(inbox.InFlight), health.ResponseNeutral
 	case errors.Is(r.err, inbox.ErrPaused): // The consumer reports its pauses.
-		return "paused", responses.Neutral
+		return "paused", health.ResponseNeutral
 	}
-	return causeOfStatus[r.status], responses.Refused
+	return causeOfStatus[r.status], health.ResponseRefused
 }
 
 // count counts a response. It does not name the endpoint by the request's path, which a stranger may choose.
-func (e *endpoint) count(r *http.Request, response responses.Response) {
+func (e *endpoint) count(r *http.Request, response health.Response) {
 	response.Endpoint = cmp.Or(e.cfg.Endpoint, r.Pattern, e.sender.partner)
 	e.responses.Count(response)
 }

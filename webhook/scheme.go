@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/eventtime"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // scheme is a Verifier of this package.
@@ -49,7 +49,7 @@ func settingsOf(v Verifier) *scheme {
 
 func newScheme(partner string, proof Proof, secrets []string) (*scheme, error) {
 	s := defaultScheme(partner)
-	if nilptr.Is(proof) {
+	if primitives.IsNil(proof) {
 		return nil, s.wrap(errNoProof)
 	}
 	var err error

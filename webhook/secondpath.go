@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/internal/primitives/weakmap"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // This file warns once if an endpoint's events arrive on a second path. Without Config.Endpoint, one event may then
@@ -35,7 +35,7 @@ type namedWatches struct {
 	byName map[string]*pathWatch
 }
 
-var watches weakmap.Map[namedWatches]
+var watches primitives.WeakMap[namedWatches]
 
 // newPathWatch returns nil if no path deserves a warning.
 func newPathWatch[Consumer any](consumer *Consumer, cfg *Config, sender *scheme) *pathWatch {
@@ -46,7 +46,7 @@ func newPathWatch[Consumer any](consumer *Consumer, cfg *Config, sender *scheme)
 	case cfg.Endpoint == "":
 		return &pathWatch{}
 	}
-	return weakmap.Of(&watches, consumer).of(cfg.Endpoint)
+	return primitives.WeakValue(&watches, consumer).of(cfg.Endpoint)
 }
 
 func (n *namedWatches) of(name string) *pathWatch {

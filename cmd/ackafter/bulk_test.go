@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Batches go by ascending id, no faster than the rate.

@@ -11,13 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/health/findings"
-	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -132,14 +131,14 @@ func (p *program) check(ctx context.Context, db *database, engine *replay.Engine
 		found = append(found, windows...)
 		checkErr = cmp.Or(err, checkErr)
 	}
-	findings.Accept(found, f.accept)
+	health.AcceptFindings(found, f.accept)
 	inbox.SortFindings(found)
 	if err := cmp.Or(p.show(checkView(found)), checkErr); err != nil {
 		return err
 	}
 	for _, one := range found {
 		switch {
-		case one.Code == losses.Code: // A failover must not block the next deployment.
+		case one.Code == health.LossCode: // A failover must not block the next deployment.
 		case one.Severity == inbox.SeverityError:
 			return errFindings
 		case one.Severity == inbox.SeverityWarning && f.strict:

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // findings runs "check", and returns each finding as "severity code setting: value". It leaves out

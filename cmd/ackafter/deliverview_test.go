@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/replay"
 )
 
 // A repair waits for a parked duplicate of its message. Once that has run, the operator has nothing to look up.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -50,15 +50,15 @@ type dismissedView struct {
 
 func (v dismissedView) data() any {
 	return struct {
-		Consumer  string        `json:"consumer"`
-		Dismissed []losses.JSON `json:"dismissed"`
-	}{v.consumer, losses.AsJSON(v.reports)}
+		Consumer  string            `json:"consumer"`
+		Dismissed []health.LossJSON `json:"dismissed"`
+	}{v.consumer, health.LossesAsJSON(v.reports)}
 }
 
 func (v dismissedView) text(w io.Writer) {
 	_, _ = fmt.Fprintf(w, "dismissed %s of %s\n", display.Plural(int64(len(v.reports)), "report"), consumerTarget(v.consumer))
 	for _, l := range v.reports {
-		summary := losses.Summary(&l)
+		summary := health.LossSummary(&l)
 		if l.Rewound {
 			summary += " (rewound)"
 		}

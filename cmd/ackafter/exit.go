@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // The exit codes. Scripts rely on them, so they must not change.

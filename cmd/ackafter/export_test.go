@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // exportedLine is a line of an export.

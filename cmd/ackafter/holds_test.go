@@ -19,12 +19,12 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/health/process"
+	"github.com/ackafter/ackafter/internal/cli/dburl"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/process"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -209,7 +209,7 @@ func TestRetryIsHeldOnNewServer(t *testing.T) {
 	noError(t, err)
 	l.start(l.queue.Source(), patient)
 	l.addDeadLetters(0)
-	// A new inbox_schema makes it another server, see checkpointdb.State.Server.
+	// A new inbox_schema makes it another server, see driver.CheckpointState.Server.
 	l.exec(`do $$ begin
   create table restored as table inbox_schema;
   drop table inbox_schema;

@@ -13,11 +13,10 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
-	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -42,7 +41,7 @@ func (term *terminal) reportLoss(l driver.Loss) {
 	l.From = time.Date(2024, 5, 6, 7, 8, 9, 5e8, time.UTC)
 	l.To = l.From.Add(2 * time.Second)
 	l.Sources = append(l.Sources, "kafka:orders/0")
-	noError(term.t, checkpointdb.Of(term.sqlStore()).SaveLoss(term.t.Context(), &l))
+	noError(term.t, driver.CheckpointsOf(term.sqlStore()).SaveLoss(term.t.Context(), &l))
 }
 
 // startBilling returns a consumer that has processed a message.

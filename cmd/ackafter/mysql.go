@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/cli/dburl"
 )
 
 func (p *program) openMySQL(ctx context.Context, db *database) error {

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/cli/dburl"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 

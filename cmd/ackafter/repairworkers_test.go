@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 

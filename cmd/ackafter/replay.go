@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/internal/replay"
+	"github.com/ackafter/ackafter/internal/replay/file"
 )
 
 const replayHelp = `Preview or run a replay. A replay delivers a range of earlier messages again, and consumers

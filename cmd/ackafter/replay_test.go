@@ -15,8 +15,8 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/kafka"
 )

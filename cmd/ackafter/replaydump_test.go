@@ -19,7 +19,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/rabbitmq"

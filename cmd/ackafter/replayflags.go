@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay"
 )
 
 // addBrokerFlags defines the flags for connecting to brokers, for command and its subcommands.

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 const retireHelp = `Take a name that is no longer used off the dashboard's overview and out of "ackafter check".

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // "dead retry --replay" stays close to the consumer, as the replay did, because live messages wait for the retried ones.

@@ -10,8 +10,8 @@ import (
 	"github.com/mattn/go-isatty"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // warnBeforeRetry warns if a retry may run an event twice. At a terminal it then asks, unless the user has confirmed already.

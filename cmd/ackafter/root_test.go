@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cli"
 )
 
 // Every command says what it does, and shows how it is called.

@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/cli/dburl"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/migrations"
 )

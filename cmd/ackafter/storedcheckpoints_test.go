@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // The expectations are those of testdata/compat/README.md.
@@ -53,7 +53,7 @@ func checkStoredLosses(term *terminal, group string) {
 
 func checkStoredCheckpoints(term *terminal, group string) {
 	t := term.t
-	store := checkpointdb.Of(term.sqlStore())
+	store := driver.CheckpointsOf(term.sqlStore())
 	term.wantRows(4, "true", "inbox_checkpoints")
 	term.setTime("inbox_checkpoints", "saved_at", time.Now().AddDate(-1, 0, 0))
 	noError(t, store.Sweep(t.Context()))

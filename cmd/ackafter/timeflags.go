@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/dburl"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/cli/dburl"
 )
 
 // The terminal has no database, so a command line that passes the access rules stops at that, and never listens.

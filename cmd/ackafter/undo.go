@@ -7,11 +7,11 @@ import (
 	"io"
 	"time"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/handling/erasure"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -83,7 +83,7 @@ func riskyAmong(ctx context.Context, db *database, f *forgetFlags, messageKeys [
 		return nil, nil, nil
 	}
 	for i, s := range statuses {
-		if erasure.Covers(s.ErasedAt, s.HandledAt) {
+		if driver.ErasureCovers(s.ErasedAt, s.HandledAt) {
 			erased = append(erased, messageKeys[i])
 		}
 		if replay.WasCorrected(&statuses[i]) {

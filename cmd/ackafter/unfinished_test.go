@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/idempotency"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/pipeline"

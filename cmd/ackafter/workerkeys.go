@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ackafter/ackafter/cmd/ackafter/internal/replay"
+	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 

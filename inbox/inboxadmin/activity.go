@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // maxIntervals is how many intervals an Activity has at most.

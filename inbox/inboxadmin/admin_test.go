@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -239,11 +239,11 @@ func testErase(t *testing.T, r rig) {
 func testHorizon(t *testing.T, r rig) {
 	r.insert(t, "inbox_horizons", "consumer, source, position, updated_at", "horizon", "orders/0", 500, r.start)
 	r.insertKey(t, key("horizon", "", "kept"), inbox.StatusDone, r.start, r.ago(-time.Hour))
-	for i := range outsidewindow.Many {
+	for i := range health.ManyOutsideWindow {
 		r.park(t, key("horizon", "", fmt.Sprint("O", i)), driver.ParkedDead, inbox.ReasonOutsideWindow)
 	}
 	found, err := r.Findings(t.Context(), driver.AdviceRequest{Consumer: "horizon"})
-	if err != nil || !slices.ContainsFunc(found, func(f inbox.Finding) bool { return f.Code == outsidewindow.Code && f.Value == "orders/0" }) {
+	if err != nil || !slices.ContainsFunc(found, func(f inbox.Finding) bool { return f.Code == health.OutsideWindowCode && f.Value == "orders/0" }) {
 		t.Errorf("findings: %+v, %v", found, err)
 	}
 	noError(t, r.ResetHorizon(t.Context(), "horizon", "orders/0"))

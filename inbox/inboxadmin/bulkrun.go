@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/lanehold"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/lanehold"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // pageSize is the maximum number of rows that Apply reads or changes at once.

@@ -10,9 +10,9 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
@@ -75,18 +75,18 @@ func TestCitusStats(t *testing.T) {
 func TestCitusRefusedSources(t *testing.T) {
 	t.Parallel()
 	r := onPgx(t)
-	r.series(t, 2*outsidewindow.Many, `insert into @inbox_parked (consumer, message_key, state, reason, source, parked_at)
+	r.series(t, 2*health.ManyOutsideWindow, `insert into @inbox_parked (consumer, message_key, state, reason, source, parked_at)
 		select 'c', n, 'dead', 'outside window', case n % 2 when 0 then 'orders/0' else 'stuck' end, `+r.timeSQL("-60000000")+` from series`)
-	for i := range outsidewindow.Many {
+	for i := range health.ManyOutsideWindow {
 		r.insertKey(t, key("c", fmt.Sprint("t", i), "K"), inbox.StatusDone, r.start, r.ago(-time.Hour))
 	}
 	found, err := r.Findings(t.Context(), driver.AdviceRequest{})
 	noError(t, err)
-	if found = slices.DeleteFunc(found, func(f inbox.Finding) bool { return f.Code != outsidewindow.Code }); len(found) != 1 || found[0].Value != "stuck" {
+	if found = slices.DeleteFunc(found, func(f inbox.Finding) bool { return f.Code != health.OutsideWindowCode }); len(found) != 1 || found[0].Value != "stuck" {
 		t.Errorf("findings: %+v", found)
 	}
 	h, err := r.History(t.Context(), inboxadmin.KeyFilter{MessageKey: "K"})
-	if err != nil || len(h.Records) != outsidewindow.Many {
+	if err != nil || len(h.Records) != health.ManyOutsideWindow {
 		t.Errorf("%d records, %v", len(h.Records), err)
 	}
 }

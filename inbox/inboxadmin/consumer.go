@@ -9,10 +9,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // Consumer is the registration that a consumer stored when it started.
@@ -38,11 +37,11 @@ func (a *Admin) Consumers(ctx context.Context) ([]Consumer, error) {
 			var microseconds int64
 			err := rows.Scan(&c.Name, &c.KeyDefinition, &microseconds, (*column.Time)(&c.LastSeen))
 			c.Retention = time.Duration(microseconds) * time.Microsecond
-			if names.IsRetired(c.LastSeen) {
+			if driver.IsRetired(c.LastSeen) {
 				c.Retired = true
 				c.LastSeen = time.Time{}
 			}
-			if _, renamed := names.RenamedTo(c.KeyDefinition); !renamed {
+			if _, renamed := driver.RenamedTo(c.KeyDefinition); !renamed {
 				all = append(all, c)
 			}
 			return err

@@ -13,8 +13,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/heartbeat"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -117,7 +117,7 @@ func TestHeartbeatDoesNotRestoreAnErasedError(t *testing.T) {
 				queue.Publish(&broker.Message{Body: fmt.Appendf(nil, `{"name":%q}`, name)})
 				noError(t, queue.Drained(t.Context()))
 			}
-			<-time.After(3 * heartbeat.Interval)
+			<-time.After(3 * health.HeartbeatInterval)
 			synctest.Wait()
 			all, err := r.Instances(t.Context(), "mail")
 			if err != nil || len(all) != 1 || all[0].State != driver.Failing {

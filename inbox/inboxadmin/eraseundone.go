@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // restoreUndone puts back the keys of an erasure that are undone. An erasure keeps keys so that their messages

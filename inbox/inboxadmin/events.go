@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // webhookKey is the definition of webhook.Key, whose keys begin with the endpoint's path.

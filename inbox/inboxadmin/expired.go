@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // ExpiredKeys counts the keys of a consumer that have expired and wait for the purge.

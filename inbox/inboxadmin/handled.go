@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // HandledKey is a key that HandledKeys has found. Its MessageKey is in the stored form, and it has no Result.
@@ -36,7 +34,7 @@ func (a *Admin) HandledKeys(ctx context.Context, consumer string, since, before 
 }
 
 func (a *Admin) handledKeys(ctx context.Context, consumer string, since, before time.Time, each func(*HandledKey) error) error {
-	if err := cmp.Or(names.CheckConsumer(consumer), a.detectCitus(ctx)); err != nil {
+	if err := cmp.Or(driver.CheckConsumer(consumer), a.detectCitus(ctx)); err != nil {
 		return err
 	}
 	firstExpiry, err := a.firstExpiry(ctx, consumer, since)
@@ -58,7 +56,7 @@ from ` + from + ` {filter i.consumer = $1 and i.status = 'done' and i.processed_
 		k.Status = driver.StatusDone
 		err := rows.Scan(&k.Tenant, &k.MessageKey, &k.Fingerprint, &k.MessageID, &k.Source, (*sqlstore.PositionColumn)(&k.Position),
 			(*column.Time)(&k.EventTime), &k.Worker, &k.TraceID, &k.Attempts, (*column.Time)(&k.ProcessedAt), (*column.Time)(&k.ExpiresAt), &k.Skipped)
-		if err != nil || workerlabel.IsAlias(k.Worker) {
+		if err != nil || column.IsAlias(k.Worker) {
 			return err
 		}
 		return each(&k)

@@ -9,9 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/text/longkey"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -85,11 +84,11 @@ func (f keyActions) lastErasure(k inbox.Key) (last time.Time) {
 		}
 	}
 	check("forget", k.MessageKey, false)
-	check("forget keys", longkey.Sum(k.MessageKey), false)
+	check("forget keys", column.KeySum(k.MessageKey), false)
 	check("forget keys", "", true)
 	for _, prefix := range prefixesOf(k.MessageKey) {
 		check("forget", prefix, true)
-		check("forget keys", longkey.Sum(prefix), true)
+		check("forget keys", column.KeySum(prefix), true)
 	}
 	return last
 }

@@ -7,10 +7,9 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/workerlabel"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // KeyStatus says what has last happened to a key. A time is zero if that has not happened, or is no longer stored.
@@ -80,8 +79,8 @@ func (a *Admin) readKeyRows(ctx context.Context, keys []inbox.Key, into []KeySta
 		if err := rows.Scan(&n, (*column.Time)(&s.HandledAt), &s.Unfinished, &s.Source, (*sqlstore.PositionColumn)(&s.Position), &s.MessageID, &labeled); err != nil {
 			return err
 		}
-		s.Worker = workerlabel.Name(labeled)
-		s.Corrected = workerlabel.IsCorrected(labeled)
+		s.Worker = column.WorkerName(labeled)
+		s.Corrected = column.IsCorrected(labeled)
 		if s.Unfinished {
 			s.HandledAt = time.Time{}
 		}

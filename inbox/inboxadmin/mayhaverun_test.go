@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Package histories tests the effects of these on SQLite. Here their SQL and stored formats meet each database.

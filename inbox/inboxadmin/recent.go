@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/column"
+	"github.com/ackafter/ackafter/internal/column"
 )
 
 // expirySlack is how much later than its retention says a new key may expire and still count as recent.

@@ -7,9 +7,8 @@ import (
 	"strconv"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // RenameRequest holds the arguments of RenameConsumer.
@@ -48,13 +47,13 @@ type RenameRequest struct {
 // It is also an error if r.Merge or r.Stopped is needed, if the key definitions differ, or if both names have an
 // unfinished run of one key.
 func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repaired, err error) {
-	err = errors.Join(names.CheckConsumer(r.From), names.CheckConsumer(r.To), names.CheckTenant(r.Tenant))
+	err = errors.Join(driver.CheckConsumer(r.From), driver.CheckConsumer(r.To), driver.CheckTenant(r.Tenant))
 	switch {
 	case err != nil:
 	case r.From == r.To:
 		err = errors.New("the names must differ")
 	default:
-		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": names.Renamed(r.To)}
+		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": driver.RenamedDefinition(r.To)}
 		var pauses bool
 		if _, pauses, err = a.pauses(ctx); err == nil {
 			actions := !r.DryRun && a.CheckActions(ctx) == nil
@@ -157,7 +156,7 @@ func twin(table, condition string) string {
 // definition returns the key definition of the consumer :from or :to. If it was renamed, it has a successor instead.
 func (r *rename) definition(ctx context.Context, name string) (definition, successor string) {
 	r.read(ctx, `select coalesce(max(key_definition), '') from @inbox_consumers where consumer = `+name, &definition)
-	if to, ok := names.RenamedTo(definition); ok {
+	if to, ok := driver.RenamedTo(definition); ok {
 		return "", to
 	}
 	return definition, ""

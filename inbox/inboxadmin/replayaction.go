@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // Each start or resumption of a replay stores an action. Its detail is "replay ID: from SOURCE, selection HASH, "

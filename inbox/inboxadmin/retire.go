@@ -6,9 +6,8 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // RetireConsumer takes a name that is no longer used off the overview and out of the findings. It deletes only the
@@ -54,12 +53,12 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 	if pending {
 		return false, inUseError("parked messages wait for it: run or discard them; `ackafter dead list --all` shows them")
 	}
-	// names.RetiredAt in last_seen_at marks the name as retired. A process that starts meanwhile stores its
+	// driver.RetiredAt in last_seen_at marks the name as retired. A process that starts meanwhile stores its
 	// heartbeats again, and they take precedence over that value.
 	args := []any{name}
 	writes := []sqlstore.Statement{
 		{SQL: `delete from @inbox_runs where consumer = $1`, Args: args},
-		{SQL: `update @inbox_consumers set last_seen_at = $2 where consumer = $1`, Args: []any{name, names.RetiredAt}},
+		{SQL: `update @inbox_consumers set last_seen_at = $2 where consumer = $1`, Args: []any{name, driver.RetiredAt}},
 	}
 	if !errors.Is(stats.InstancesErr, inbox.ErrSchemaVersion) {
 		writes = append(writes, sqlstore.Statement{SQL: `delete from @inbox_instances where consumer = $1`, Args: args})

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // The primary key of table inbox is (tenant, consumer, message_key). A scope is one tenant and consumer.

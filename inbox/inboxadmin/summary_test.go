@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/health/outsidewindow"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
@@ -123,7 +123,7 @@ func TestSummariesOfLargeTables(t *testing.T) {
 		}
 		found, err := r.Findings(t.Context(), driver.AdviceRequest{})
 		noError(t, err)
-		if found = slices.DeleteFunc(found, func(f inbox.Finding) bool { return f.Code != outsidewindow.Code }); len(found) != 1 || found[0].Value != "stuck" {
+		if found = slices.DeleteFunc(found, func(f inbox.Finding) bool { return f.Code != health.OutsideWindowCode }); len(found) != 1 || found[0].Value != "stuck" {
 			t.Errorf("findings: %+v", found)
 		}
 	})

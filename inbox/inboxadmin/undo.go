@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // UndoRequest holds the arguments of Undo. No field is a wildcard.
@@ -59,7 +59,7 @@ func (r *UndoRequest) validate() error {
 	case slices.ContainsFunc(r.MessageKeys, func(key string) bool { return key == "" || !sqlstore.Storable(key) }):
 		return errors.New("field MessageKeys: a key must be valid UTF-8 without NUL, and not empty")
 	}
-	return errors.Join(names.CheckConsumer(r.Consumer), names.CheckTenant(r.Tenant))
+	return errors.Join(driver.CheckConsumer(r.Consumer), driver.CheckTenant(r.Tenant))
 }
 
 func (a *Admin) undo(ctx context.Context, r *UndoRequest) (Repaired, error) {

@@ -10,11 +10,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/names"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/handling/erasure"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -36,7 +34,7 @@ type UndoneKey struct {
 // again and been purged.
 func (a *Admin) UndoneKeys(ctx context.Context, consumer string) ([]UndoneKey, error) {
 	var search *undoneSearch
-	err := names.CheckConsumer(consumer)
+	err := driver.CheckConsumer(consumer)
 	if err == nil {
 		search, err = a.newUndoneSearch(ctx, consumer)
 	}
@@ -137,7 +135,7 @@ func (s *undoneSearch) addPage(ctx context.Context, page []undoPart) error {
 	for i := range statuses {
 		status := &statuses[i]
 		hasRow := status.Unfinished || !status.HandledAt.IsZero()
-		isSettled := status.Parked == driver.ParkedDiscarded || erasure.Covers(status.ErasedAt, status.UndoneAt)
+		isSettled := status.Parked == driver.ParkedDiscarded || driver.ErasureCovers(status.ErasedAt, status.UndoneAt)
 		if !hasRow && !isSettled {
 			s.found = append(s.found, UndoneKey{keys[i], status.UndoneAt, status.UndoneBy})
 		}

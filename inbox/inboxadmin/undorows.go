@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/column"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/handling/erasure"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // An undo deletes what would stop a key's message from running again, and nothing else. For example, for three keys:
@@ -71,7 +70,7 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 		stored := forms[max(slices.IndexFunc(forms, func(form string) bool { return found[form].exists }), 0)]
 		rows := found[stored]
 		isAsPlanned := rows.handled && !rows.unfinished && !rows.handledAt.After(u.req.HandledAt[key])
-		isErased := erasure.Covers(u.erasedAt[key], rows.handledAt)
+		isErased := driver.ErasureCovers(u.erasedAt[key], rows.handledAt)
 		if fromPlan && (isErased || !isAsPlanned) {
 			continue
 		}

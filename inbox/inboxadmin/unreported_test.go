@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func TestUnreportedPartitions(t *testing.T) {

@@ -10,8 +10,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/health/dbwatch"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -145,7 +144,7 @@ func (t *Telemetry) observeDatabase(o metric.Observer, h *inbox.Health) {
 	}
 	consumer := metric.WithAttributes(attrConsumer.String(h.Consumer))
 	o.ObserveInt64(t.gauges.restrictedTables, int64(len(h.RestrictedTables)), consumer)
-	ages := map[string]float64{dbwatch.Transaction: 0, dbwatch.Prepared: 0, dbwatch.Standby: 0, dbwatch.Slot: 0}
+	ages := map[string]float64{driver.HeldByTransaction: 0, driver.HeldByPrepared: 0, driver.HeldByStandby: 0, driver.HeldBySlot: 0}
 	if hold := h.VacuumHold; hold != nil {
 		ages[hold.Cause] = age(hold.Since)
 	}

@@ -104,7 +104,7 @@ func (n *nested) LargeObjects() pgx.LargeObjects {
 func (n *nested) Conn() *pgx.Conn { return n.run.Conn() }
 
 // Contains reports whether the statements of tx commit with this run. The outbox calls it, see
-// cause.Container.
+// handling.Container.
 func (r *handlerTx) Contains(tx any) bool {
 	switch tx := tx.(type) {
 	case *handlerTx:

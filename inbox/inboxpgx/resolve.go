@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // resolveAll completes the entries after the first round trip. New keys need no further round trip.

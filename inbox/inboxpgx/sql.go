@@ -1,9 +1,9 @@
 package inboxpgx
 
 import (
-	"github.com/ackafter/ackafter/inbox/internal/pgsql"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // This file has the statements that claim keys and settle the claims. They are templates for

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
 var _ driver.Advisor = (*Store)(nil)

@@ -9,8 +9,8 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/connbudget"
+	"github.com/ackafter/ackafter/internal/connbudget"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // awaitSlot waits until a batch may take a connection. It returns the deadline for the batch's keys, extended by

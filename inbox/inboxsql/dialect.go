@@ -3,8 +3,8 @@ package inboxsql
 import (
 	"database/sql"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect/registry"
 )
 
 // Dialect names a kind of database.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/sourcetest"
 )
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/partitions"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/partitions"
 )
 
 // registerPartitions gives a horizon to the partitions that this process has not seen yet. It commits

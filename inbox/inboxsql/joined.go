@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/handling/cause"
-	"github.com/ackafter/ackafter/internal/primitives/weakmap"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // JoinConfig configures Store.JoinedDB. A nil *JoinConfig means all defaults.
@@ -96,7 +96,7 @@ func (d joinedDriver) Open(string) (sqldriver.Conn, error) { return &joinedConn{
 
 // runOf returns the run that a call joins, or nil if the call uses the pool.
 func (d joinedDriver) runOf(ctx context.Context) (*run, error) {
-	from := cause.From(ctx)
+	from := handling.CauseOf(ctx)
 	if from.Scope != nil {
 		return d.runInScope(ctx, from.Scope)
 	}
@@ -106,7 +106,7 @@ func (d joinedDriver) runOf(ctx context.Context) (*run, error) {
 	return nil, d.store.running.refuseStrayCall()
 }
 
-func (d joinedDriver) runInScope(ctx context.Context, scope *cause.Scope) (*run, error) {
+func (d joinedDriver) runInScope(ctx context.Context, scope *handling.Scope) (*run, error) {
 	tx, err := scope.Tx(ctx)
 	sqlTx, _ := tx.(*sql.Tx)
 	r := d.store.running.find(sqlTx)
@@ -123,7 +123,7 @@ func (d joinedDriver) runInScope(ctx context.Context, scope *cause.Scope) (*run,
 	return r, nil
 }
 
-var runsOfPools weakmap.Map[poolRuns]
+var runsOfPools primitives.WeakMap[poolRuns]
 
 // poolRuns holds the unfinished runs of all stores on a pool. It is safe for concurrent use.
 type poolRuns struct {

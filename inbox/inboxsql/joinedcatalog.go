@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // definition is what the database's catalog says about a table, a view or a function. A run asks only when calls

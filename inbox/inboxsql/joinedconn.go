@@ -6,8 +6,8 @@ import (
 	sqldriver "database/sql/driver"
 	"errors"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
 // joinedConn is a connection of a JoinedDB. It passes each call to a run's *sql.Tx or to the pool.
@@ -33,7 +33,7 @@ type joinedTx struct {
 	conn    *joinedConn
 	inner   *innerTx
 	onPool  *sql.Tx
-	handler cause.Cause // of the context of BeginTx
+	handler handling.Cause // of the context of BeginTx
 }
 
 // sender sends one statement.
@@ -41,7 +41,7 @@ type sender func(context.Context, dialect.Querier) error
 
 // route calls send with the place where a statement has to run.
 func (c *joinedConn) route(ctx context.Context, query string, args []sqldriver.NamedValue, send sender) (err error) {
-	from := cause.From(ctx)
+	from := handling.CauseOf(ctx)
 	scope := from.Scope
 	switch {
 	case c.tx != nil && c.tx.inner != nil:
@@ -116,7 +116,7 @@ func (c *joinedConn) Close() error {
 
 // Ping takes no second connection for a handler, or for a *sql.Conn.
 func (c *joinedConn) Ping(ctx context.Context) error {
-	if cause.From(ctx).Scope != nil {
+	if handling.CauseOf(ctx).Scope != nil {
 		_, err := c.ExecContext(ctx, "select 1", nil)
 		return err
 	}
@@ -152,7 +152,7 @@ func (c *joinedConn) Prepare(query string) (sqldriver.Stmt, error) {
 }
 
 func (c *joinedConn) BeginTx(ctx context.Context, o sqldriver.TxOptions) (sqldriver.Tx, error) {
-	tx := &joinedTx{conn: c, handler: cause.From(ctx)}
+	tx := &joinedTx{conn: c, handler: handling.CauseOf(ctx)}
 	r, err := c.driver.runOf(ctx)
 	if err != nil {
 		return nil, warnIfLate(ctx, &tx.handler, err)

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // A call on a JoinedDB waits until the transactions of other goroutines have ended. That order is possible on a pool too,
@@ -162,7 +162,7 @@ func (in *innerTxs) patience(ctx context.Context) time.Duration {
 }
 
 // isCanceled reports whether database/sql is about to roll the transaction back, in a goroutine of its own.
-func (t *innerTx) isCanceled() bool { return t.isOpen() && chans.IsClosed(t.canceled) }
+func (t *innerTx) isCanceled() bool { return t.isOpen() && primitives.IsClosed(t.canceled) }
 
 // awaitCanceled lets those rollbacks finish after the handler has returned. The caller holds the lock, except after an error.
 func (r *run) awaitCanceled(ctx context.Context) error {

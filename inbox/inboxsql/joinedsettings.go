@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // What an open transaction or a *sql.Conn of a JoinedDB has SET must not apply to the calls beside it. Defaults, policies and

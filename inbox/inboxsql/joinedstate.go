@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // A session remembers its last generated id, its last row count and the names of its savepoints. The store cannot

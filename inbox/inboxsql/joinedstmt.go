@@ -7,7 +7,7 @@ import (
 	sqldriver "database/sql/driver"
 	"io"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
 // joinedStmt is a statement of a JoinedDB. Outside the transaction that has prepared it, it sends its text each time.

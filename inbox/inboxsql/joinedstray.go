@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/handling/cause"
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // This file reports calls on a JoinedDB that belong to no running handler. Their callers often ignore the error.
@@ -37,7 +37,7 @@ func (p *poolRuns) strayCallSince(start time.Time) error {
 }
 
 // warnIfLate logs the first call that has failed after its handler returned, because no run is left to fail. It returns err.
-func warnIfLate(ctx context.Context, handler *cause.Cause, err error) error {
+func warnIfLate(ctx context.Context, handler *handling.Cause, err error) error {
 	hasFailed := err != nil && ctx.Err() == nil // With an ended context it would fail on a pool too.
 	if hasFailed && handler.Scope != nil && handler.Scope.IsFirstLateCall() {
 		cmp.Or(handler.Logger, slog.Default()).WarnContext(ctx,

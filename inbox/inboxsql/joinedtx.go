@@ -10,11 +10,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // innerTx is a transaction that a handler has begun on a JoinedDB. It is a savepoint, which its first statement sets.
@@ -93,7 +93,7 @@ func (s *Store) provides(level sql.IsolationLevel) bool {
 	return level < sql.LevelSerializable && hasOneSnapshot(level) == hasOneSnapshot(s.isolation)
 }
 
-func (t *innerTx) isOpen() bool { return !chans.IsClosed(t.ended) }
+func (t *innerTx) isOpen() bool { return !primitives.IsClosed(t.ended) }
 
 // setSavepoint precedes each statement.
 func (t *innerTx) setSavepoint(ctx context.Context) error {

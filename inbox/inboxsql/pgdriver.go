@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // This file holds the workarounds for bun's pgdriver. Unlike pgx and lib/pq, it ignores a

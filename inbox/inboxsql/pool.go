@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
 // sharedPool implements sqlstore.DB.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
 // maxPreviewAge is the age up to which a transaction's snapshot may serve as the next message's preview. With a slower

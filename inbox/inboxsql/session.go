@@ -12,13 +12,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/inbox/internal/dialect"
-	"github.com/ackafter/ackafter/inbox/internal/dialect/registry"
-	"github.com/ackafter/ackafter/inbox/internal/sqlstore"
-	"github.com/ackafter/ackafter/inbox/internal/sqltext"
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect/registry"
+	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // session is one connection of the user's pool, held for one transaction or a chain of them.
@@ -173,7 +173,7 @@ func (s *session) awaitRuns() {
 
 // chained forgets the runs of earlier transactions, except those that awaitRuns has to wait for.
 func (s *session) chained() {
-	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool { return chans.IsClosed(r.closed) })
+	s.runs = slices.DeleteFunc(s.runs, func(r *run) bool { return primitives.IsClosed(r.closed) })
 }
 
 // lock waits for the session's lock. If the lock is free, it succeeds even if ctx is canceled.

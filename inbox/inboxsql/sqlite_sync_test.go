@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Only the journal mode DELETE needs more than FULL. The store starts in every case.

@@ -3,7 +3,7 @@ package inboxtest
 import (
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver/drivertest"
+	"github.com/ackafter/ackafter/internal/driver/drivertest"
 )
 
 // These types are now in package drivertest.

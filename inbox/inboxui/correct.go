@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // maxCorrected is the largest body that the form takes. Its encoding must fit maxForm.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // maxTimelines limits the key page, which has one timeline for each tenant and consumer with the key.

@@ -8,10 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
-	"github.com/ackafter/ackafter/internal/health/findings"
-	"github.com/ackafter/ackafter/internal/health/losses"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
@@ -24,7 +23,7 @@ var periods = []string{"5m", "1h", "24h"}
 const defaultPeriod = "1h"
 
 // restrictions are the codes of findings that are problems for a consumer, but normal for an operator's connection.
-var restrictions = []string{"privileges", "feature_grant", "read_only", "standby", "notices_grant", losses.GrantCode}
+var restrictions = []string{"privileges", "feature_grant", "read_only", "standby", "notices_grant", health.GrantCode}
 
 // overview is the data of the template "overview".
 type overview struct {
@@ -134,9 +133,9 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		v.Restricted = v.Restricted || own
 		return own
 	})
-	findings.Accept(v.Findings, r.cfg.AcceptFindings)
+	health.AcceptFindings(v.Findings, r.cfg.AcceptFindings)
 	inbox.SortFindings(v.Findings)
 	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
-	v.Lost = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Code == losses.Code && f.Severity == inbox.SeverityWarning })
+	v.Lost = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Code == health.LossCode && f.Severity == inbox.SeverityWarning })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 const ok = http.StatusOK

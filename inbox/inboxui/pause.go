@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
 

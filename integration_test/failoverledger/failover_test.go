@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 const maxLag = 10 * time.Second

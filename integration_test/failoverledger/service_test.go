@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // service is the processes of one consumer group, and their database.

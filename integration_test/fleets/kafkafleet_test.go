@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 )
 

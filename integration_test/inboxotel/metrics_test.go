@@ -15,8 +15,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func from(source string) *broker.Message { return &broker.Message{Source: source} }

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func TestSeriesStartAtZero(t *testing.T) {

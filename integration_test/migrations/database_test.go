@@ -15,7 +15,7 @@ import (
 	"github.com/pressly/goose/v3"
 	_ "modernc.org/sqlite"
 
-	"github.com/ackafter/ackafter/internal/schema/tableversion"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/migrations"
@@ -166,8 +166,8 @@ func checkUp(t *testing.T, db *sql.DB, got []string) {
 	if got := column(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{"7"}) {
 		t.Errorf("inbox_schema has %v, want one row with version 7", got)
 	}
-	var have tableversion.State
-	err := db.QueryRowContext(t.Context(), tableversion.Query("inbox_schema")).Scan(&have.Breaking, &have.Applied)
+	var have migrate.TableVersion
+	err := db.QueryRowContext(t.Context(), migrate.VersionQuery("inbox_schema")).Scan(&have.Breaking, &have.Applied)
 	if err != nil || have.Applied != migrations.Version {
 		t.Errorf("the last applied migration is %d (%v), want %d", have.Applied, err, migrations.Version)
 	}

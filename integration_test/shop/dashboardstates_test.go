@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 func tourStates(o *operator) {

@@ -2,7 +2,7 @@ package swarm
 
 import (
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // isNoCarrier leaves out the rows in which a replay has stored its messages.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // partition gives a queue the offset and the checkpoint of a Kafka partition. All processes still receive from it, but

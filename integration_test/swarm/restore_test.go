@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // This file takes the database back in time. A backup is made amid the work, and all processes crash before it is

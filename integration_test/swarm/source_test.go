@@ -7,7 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
-	"github.com/ackafter/ackafter/internal/source/sourceflow"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // source checks each ack, and may lose it.
@@ -22,7 +22,7 @@ func (s *source) Receive(ctx context.Context, limit int) ([]*broker.Delivery, er
 	if s.member != nil {
 		receive = s.member.receive
 	} else if s.p.w.has(competing) {
-		sourceflow.Compete(ctx)
+		sourcelink.Compete(ctx)
 	}
 	all, err := receive(ctx, limit)
 	for i, inner := range all {

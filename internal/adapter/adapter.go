@@ -12,14 +12,14 @@ package adapter
 import (
 	"context"
 
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // Name is the name of an adapter's package, such as "kafka". It prefixes errors and log messages.
 type Name string
 
-// Notify is chans.Notify under the name that the released kafkafranz uses.
-func Notify(signal chan<- struct{}) { chans.Notify(signal) }
+// Notify is primitives.Notify under the name that the released kafkafranz uses.
+func Notify(signal chan<- struct{}) { primitives.Notify(signal) }
 
 // Emit calls method with event on each hook that implements H. The context is never canceled and has
 // no values. The caller must hold no mutex, because a hook may call Stats or Health.

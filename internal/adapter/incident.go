@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/health/survived"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // incidentWindow is how long Health reports an incident.
@@ -29,5 +29,5 @@ func (l *LastIncident) Recent() (age time.Duration, err error) {
 	if i == nil || time.Since(i.at) > incidentWindow {
 		return 0, nil
 	}
-	return time.Since(i.at).Round(time.Second), survived.MarkLoss(i.err)
+	return time.Since(i.at).Round(time.Second), sourcelink.MarkSurvivedLoss(i.err)
 }

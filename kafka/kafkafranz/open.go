@@ -17,7 +17,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -75,7 +75,7 @@ func Open(ctx context.Context, brokers []string, group string, topics []string, 
 	}
 	s.checkpoints.Group = group
 	s.checkpoints.Reader = groupReader{s}
-	s.presenceHandle = presence.NewHandle(&s.presence)
+	s.presenceHandle = sourcelink.NewPresenceHandle(&s.presence)
 	s.life = adapter.NewSourceLifecycle(pkg, s.log)
 	m, err := newMember(s)
 	if err != nil {

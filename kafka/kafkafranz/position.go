@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/ackafter/ackafter/internal/kafka/consume"
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 	"github.com/ackafter/ackafter/kafka"
 )
 

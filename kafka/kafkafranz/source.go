@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/source/presence"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -36,7 +36,7 @@ type Source struct {
 	catalog *catalog
 
 	checkpoints consume.Checkpoints
-	presence    presence.Switch
+	presence    sourcelink.PresenceSwitch
 
 	incident adapter.LastIncident // the last gap or reset
 	throttle retry.Throttle
@@ -47,7 +47,7 @@ type Source struct {
 }
 
 // presenceHandle gives the embedded field an unexported name.
-type presenceHandle = presence.Handle
+type presenceHandle = sourcelink.PresenceHandle
 
 var _ broker.Source = (*Source)(nil)
 

@@ -10,8 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/kafka/consume"
-	"github.com/ackafter/ackafter/internal/source/presence"
-	"github.com/ackafter/ackafter/internal/source/sourcelag"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -61,7 +60,7 @@ func (s *Source) Health() error {
 	errs := []error{final}
 	switch err := m.failures.first(groupSubject); {
 	case s.presence.Withdrawn():
-		errs = append(errs, fmt.Errorf("kafkafranz: %w", presence.ErrWithdrawn))
+		errs = append(errs, fmt.Errorf("kafkafranz: %w", sourcelink.ErrWithdrawn))
 	case err != nil:
 		errs = append(errs, fmt.Errorf("kafkafranz: not in the group: %w", err))
 	case !st.Joined:
@@ -93,9 +92,9 @@ func (s *Source) Describe(ctx context.Context) broker.Description {
 	}
 	intake.Tell(ctx, intake.Source{Lanes: lanes, Framing: int(s.cfg.Framing)})
 	st := s.Stats()
-	sourcelag.Tell(ctx, func() (lags []sourcelag.Lag) {
+	sourcelink.TellLag(ctx, func() (lags []sourcelink.PartitionLag) {
 		for _, p := range st.Partitions {
-			lags = append(lags, sourcelag.Lag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
+			lags = append(lags, sourcelink.PartitionLag{Source: fmt.Sprintf("kafka:%s/%d", p.Topic, p.Partition), Messages: p.Lag, Oldest: p.Oldest})
 		}
 		return lags
 	})

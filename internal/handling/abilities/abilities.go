@@ -5,9 +5,8 @@ package abilities
 import (
 	"reflect"
 
-	"github.com/ackafter/ackafter/inbox/driver"
-	"github.com/ackafter/ackafter/internal/primitives/nilptr"
-	"github.com/ackafter/ackafter/internal/source/checkpoint/checkpointdb"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // maxDepth ends the search in wrappers that form a cycle.
@@ -17,7 +16,7 @@ const maxDepth = 32
 // depend on the transaction type come from Find.
 type Set struct {
 	Advisor          driver.Advisor
-	Checkpoints      checkpointdb.Provider
+	Checkpoints      driver.CheckpointProvider
 	Copier           driver.Copier
 	CrashCounter     driver.CrashCounter
 	InstanceRecorder driver.InstanceRecorder
@@ -117,7 +116,7 @@ func Find[I any](store any) (I, bool) { return search[I](store, unwrap) }
 
 func search[I any](layer any, next func(any) any) (impl I, found bool) {
 	for range maxDepth {
-		if nilptr.Is(layer) {
+		if primitives.IsNil(layer) {
 			break
 		}
 		if impl, found = layer.(I); found {

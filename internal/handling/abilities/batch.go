@@ -3,7 +3,7 @@ package abilities
 import (
 	"reflect"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Sealed reports whether no further handler may run in batch; used says whether one has run. If a wrapper

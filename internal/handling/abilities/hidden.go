@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // HiddenCode is the code of the finding of Hidden.

@@ -1,6 +1,6 @@
 package abilities
 
-import "github.com/ackafter/ackafter/inbox/driver"
+import "github.com/ackafter/ackafter/internal/driver"
 
 // Joined is a store as one value, with the interfaces that pipelines and operators require.
 type Joined[Tx any] struct {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // flushTimeout is how long the database may delay a rebalance or Close.

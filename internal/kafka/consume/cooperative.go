@@ -3,7 +3,7 @@ package consume
 import (
 	"slices"
 
-	"github.com/ackafter/ackafter/internal/primitives/chans"
+	"github.com/ackafter/ackafter/internal/primitives"
 )
 
 // Adopt adds a partition at any time. It leaves by Revoke, Lose and Remove, in that order, while the
@@ -70,7 +70,7 @@ func (p *Partition) noteDrained() {
 	if p.drained == nil || p.out > 0 {
 		return
 	}
-	if !chans.IsClosed(p.drained) {
+	if !primitives.IsClosed(p.drained) {
 		close(p.drained)
 	}
 }

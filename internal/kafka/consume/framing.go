@@ -7,7 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/source/schemaheader"
+	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
 // Framing has the values of kafka.Framing, which describes them.
@@ -40,7 +40,7 @@ func (f Framing) Strip(r *wire.Record) {
 		return
 	}
 	var reported broker.Headers
-	if frame, found := schemaheader.Find(r.Headers); found {
+	if frame, found := sourcelink.SchemaHeader(r.Headers); found {
 		reported, _ = f.read(frame)
 	} else {
 		reported, r.Value = f.read(r.Value)

@@ -10,7 +10,7 @@ import (
 	"unicode"
 
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // A commit that continues a checkpoint has a mark in its note. Any other offset was set by an operator, another client

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // The notes are in users' clusters, so they must keep their meaning.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/internal/kafka/wire"
-	"github.com/ackafter/ackafter/internal/source/checkpoint"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
 
 // GroupReader reads what the whole group has committed. Its methods may be called concurrently.

@@ -17,11 +17,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/driver"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
 	"github.com/ackafter/ackafter/internal/schema/tables"
-	"github.com/ackafter/ackafter/internal/schema/tableversion"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -69,7 +68,7 @@ type Dialect interface {
 }
 
 // Version returns the version of the tables: zero if there are none. It takes no lock.
-func (d Database) Version(ctx context.Context) (have tableversion.State, err error) {
+func (d Database) Version(ctx context.Context) (have TableVersion, err error) {
 	err = d.transact(ctx, false, func(c Conn) error {
 		have, err = d.version(ctx, c)
 		return err
@@ -229,7 +228,7 @@ func (d Database) tryTransact(ctx context.Context, exclusive bool, do func(Conn)
 
 var errNoVersion = errors.New("table inbox_schema has no row, as after a dump without rows: see docs/deploying.md#a-schema-without-rows")
 
-func (d Database) version(ctx context.Context, c Conn) (have tableversion.State, err error) {
+func (d Database) version(ctx context.Context, c Conn) (have TableVersion, err error) {
 	n := 1
 	for _, query := range d.Dialect.versionCounts() {
 		if err == nil && n > 0 {
@@ -240,7 +239,7 @@ func (d Database) version(ctx context.Context, c Conn) (have tableversion.State,
 		if err := d.refuseForeign(ctx, c, d.tables().Only("inbox_schema").Up(migrations.Version, migrations.Version)); err != nil {
 			return have, err
 		}
-		err = c.Scan(ctx, tableversion.Query("inbox_schema"), &have.Breaking, &have.Applied)
+		err = c.Scan(ctx, VersionQuery("inbox_schema"), &have.Breaking, &have.Applied)
 	}
 	if errors.Is(err, sql.ErrNoRows) {
 		return have, errNoVersion

@@ -52,7 +52,7 @@ func mark(format string, args ...any) string {
 }
 
 const (
-	// isBehind reads the version as tableversion.Query does.
+	// isBehind reads the version as migrate.VersionQuery does.
 	isBehind = `exists (select 1 from (select version, version as applied from inbox_schema) fallback
     where version < %[3]d and (select applied from inbox_schema) < %[3]d)`
 

@@ -1,0 +1,247 @@
+// Package connbudget shares a database pool between all consumers, webhooks, requests and pipelines of a
+// process, whichever store they use.
+//
+// A transaction takes a slot before its connection; owner.go says who is next. There is one slot less than
+// the pool has connections, so that a handler can always get a second connection. Statements that run no
+// handler take no slot: they hold the free connection only briefly. SQLite's write lock is a budget of one.
+//
+// The context says whose share a transaction uses, and whether its caller already has a connection,
+// because a handler may call Process.
+package connbudget
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/primitives"
+)
+
+var (
+	// ErrFull is inbox.ErrPoolFull.
+	ErrFull = errors.New("the connection pool is full")
+	// ErrBusy is an ErrFull that says that other handlers have all slots. The caller keeps its place in
+	// the queue if it tries again under the same context of With.
+	ErrBusy = fmt.Errorf("%w: other handlers use all connections that transactions may take", ErrFull)
+)
+
+// Full returns the ErrFull of a wait for a pool whose size connections are all in use.
+func Full(size int, wait error) error {
+	return fmt.Errorf("%w: all %d connections are in use: %w", ErrFull, size, wait)
+}
+
+// Budget is the budget of one pool. Its methods may be called concurrently.
+type Budget struct {
+	mu      sync.Mutex
+	size    int       // of the pool
+	waiting []*waiter // in the order of waiter.compare
+	all     share
+	// background leaves one slot to requests, if there are any. Otherwise a request would wait as long
+	// as a consumer's slowest handler.
+	background share
+	requests   bool
+	writer     writerLoad
+	owners     []*owner
+	regrant    bool // a timer will call grant
+}
+
+type share struct {
+	used  int
+	asked int // the highest Use.Workers
+}
+
+type waiter struct {
+	user      *user // nil without With
+	owner     *owner
+	noHandler bool // see WithoutHandler
+	ticket    uint64
+	granted   chan struct{}
+}
+
+// compare orders the queue: transactions without a handler come first, and then the lowest ticket.
+func (w *waiter) compare(other *waiter) int {
+	switch {
+	case w.noHandler == other.noHandler:
+		return cmp.Compare(w.ticket, other.ticket)
+	case w.noHandler:
+		return -1
+	}
+	return 1
+}
+
+var (
+	budgets primitives.WeakMap[Budget]
+	tickets atomic.Uint64
+)
+
+// Of returns the budget of a pool.
+func Of[Pool any](pool *Pool) *Budget { return primitives.WeakValue(&budgets, pool) }
+
+// ExpectRequests keeps a slot for requests from now on. The first request does so too.
+func (b *Budget) ExpectRequests() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.requests = true
+}
+
+// Enter waits for a slot of a pool with size connections; 0 means no limit. It leaves half of the time until
+// ctx's deadline to the transaction, and returns ErrBusy after the other half.
+//
+// It does not wait outside of With, where the application counts connections itself, under WithoutHandler, or in a
+// handler that has a slot, which would wait for itself.
+func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
+	u := userOf(ctx)
+	if size <= 0 || u == nil || isWithoutHandler(ctx) || u.inside(b) {
+		return Slot{}, nil
+	}
+	return b.enter(ctx, u, size, time.Time{})
+}
+
+// enter waits until the given time, or by default as Enter does.
+func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) (Slot, error) {
+	o, w := b.join(u, size, isWithoutHandler(ctx))
+	if w != nil {
+		if err := b.await(ctx, w, until); err != nil {
+			return Slot{}, err
+		}
+	}
+	if u != nil {
+		u.ticket.Store(0)
+		u.holds.Store(b)
+	}
+	return Slot{b, u, o, time.Now()}, nil
+}
+
+// join takes a slot and returns no waiter, or joins the queue.
+func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.size = size
+	if u != nil {
+		b.all.asked = max(b.all.asked, u.use.Workers)
+		b.requests = b.requests || !u.use.Background
+		if u.use.Background {
+			b.background.asked = max(b.background.asked, u.use.Workers)
+		}
+	}
+	o := b.ownerOf(u)
+	b.grant()
+	if b.take(u, o) {
+		return o, nil
+	}
+	w := &waiter{user: u, owner: o, noHandler: noHandler, ticket: tickets.Add(1), granted: make(chan struct{})}
+	if u != nil && !u.ticket.CompareAndSwap(0, w.ticket) {
+		w.ticket = u.ticket.Load()
+	}
+	i, _ := slices.BinarySearchFunc(b.waiting, w, (*waiter).compare)
+	b.waiting = slices.Insert(b.waiting, i, w)
+	return o, w
+}
+
+func (b *Budget) await(ctx context.Context, w *waiter, until time.Time) error {
+	if deadline, ok := ctx.Deadline(); ok && until.IsZero() {
+		until = deadline.Add(-time.Until(deadline) / 2)
+	}
+	var expired <-chan time.Time
+	if !until.IsZero() {
+		timer := time.NewTimer(time.Until(until))
+		defer timer.Stop()
+		expired = timer.C
+	}
+	select {
+	case <-w.granted:
+		return nil
+	case <-expired:
+	case <-ctx.Done():
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i := slices.Index(b.waiting, w)
+	if i < 0 {
+		return nil // It was granted meanwhile.
+	}
+	b.waiting = slices.Delete(b.waiting, i, i+1)
+	return cmp.Or(ctx.Err(), ErrBusy)
+}
+
+// take takes a slot for u if one is free. The caller holds b.mu.
+func (b *Budget) take(u *user, o *owner) bool {
+	background := u != nil && u.use.Background
+	free := max(b.size-1, b.all.asked, 1) - b.all.used
+	if background && b.requests {
+		free = min(free, max(b.size-2, b.background.asked, 1)-b.background.used)
+	}
+	switch {
+	case b.size == writerSize && !b.writer.take(b.all.used, u != nil), free <= 0:
+		return false
+	case free <= b.keptFrom(o):
+		b.grantLater()
+		return false
+	case background:
+		b.background.used++
+	}
+	b.all.used++
+	o.slots++
+	o.keeps = false
+	return true
+}
+
+// grant gives the free slots to those who wait. The caller holds b.mu.
+func (b *Budget) grant() {
+	for granted := true; granted && len(b.waiting) > 0; {
+		granted = b.grantOne()
+	}
+}
+
+func (b *Budget) grantOne() bool {
+	for _, w := range b.candidates() {
+		if b.take(w.user, w.owner) {
+			close(w.granted)
+			b.waiting = slices.DeleteFunc(b.waiting, func(other *waiter) bool { return other == w })
+			return true
+		}
+	}
+	return false
+}
+
+// Wanted reports whether somebody waits for a slot.
+func (b *Budget) Wanted() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.waiting) > 0
+}
+
+// Slot is the right to have a transaction open. The zero Slot is not counted.
+type Slot struct {
+	b     *Budget
+	user  *user
+	owner *owner
+	since time.Time
+}
+
+// Leave returns the slot. Call it once, after the pool has the connection back.
+func (s Slot) Leave() {
+	b := s.b
+	if b == nil {
+		return
+	}
+	if s.user != nil {
+		s.user.holds.Store(nil)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.all.used--
+	s.owner.leave(s.since)
+	if s.user != nil && s.user.use.Background {
+		b.background.used--
+	}
+	if b.size == writerSize {
+		b.leaveWriter()
+	}
+	b.grant()
+}

@@ -1,0 +1,88 @@
+package connbudget_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/connbudget"
+)
+
+// load is a consumer whose workers hold a slot, and then work without one.
+type load struct {
+	workers   int
+	hold, gap time.Duration
+}
+
+// share runs the loads for 30 s of scaled time on a pool of four, and returns the transactions of each.
+func share(t *testing.T, loads ...load) []int {
+	t.Helper()
+	const size = 4
+	done := make([]int, len(loads))
+	synctest.Test(t, func(t *testing.T) {
+		var b connbudget.Budget
+		var mu sync.Mutex
+		var workers sync.WaitGroup
+		open := 0
+		note := func(consumer, change int) {
+			mu.Lock()
+			defer mu.Unlock()
+			done[consumer] += max(change, 0)
+			open += change
+			if open == size {
+				t.Error("no connection is left for a handler")
+			}
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		for i, l := range loads {
+			for range l.workers {
+				workers.Go(func() {
+					user := connbudget.With(ctx, connbudget.Use{Owner: fmt.Sprint(i), Background: true})
+					for ctx.Err() == nil {
+						slot, err := b.Enter(user, size)
+						if err != nil {
+							return
+						}
+						note(i, 1)
+						<-time.After(l.hold)
+						note(i, -1)
+						slot.Leave()
+						<-time.After(l.gap)
+					}
+				})
+			}
+			synctest.Wait()
+		}
+		<-time.After(30 * time.Second)
+		stop()
+		workers.Wait()
+	})
+	return done
+}
+
+func TestShares(t *testing.T) {
+	t.Parallel()
+	slow := load{3, 3 * time.Second, time.Millisecond}
+	quick := load{3, 10 * time.Millisecond, time.Millisecond}
+	oneLane := load{1, 9 * time.Millisecond, time.Millisecond}
+	rare := load{1, time.Millisecond, 5 * time.Second}
+	for name, c := range map[string]struct {
+		loads []load
+		least []int
+	}{
+		"a quick consumer beside a slow one": {[]load{slow, quick}, []int{10, 2400}},
+		"with one lane":                      {[]load{slow, oneLane}, []int{18, 2400}},
+		"an unused share is lent":            {[]load{slow, rare}, []int{27, 4}},
+		"more consumers than slots":          {[]load{slow, slow, slow, quick}, []int{5, 5, 5, 1000}},
+	} {
+		done := share(t, c.loads...)
+		for i := range done {
+			if done[i] < c.least[i] {
+				t.Errorf("%s: %v transactions, want at least %v", name, done, c.least)
+			}
+		}
+	}
+}

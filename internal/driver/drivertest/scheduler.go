@@ -1,0 +1,190 @@
+package drivertest
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling/abilities"
+)
+
+func schedulerRules[Tx any]() []storeRule[Tx] {
+	return []storeRule[Tx]{
+		{name: "scheduled rows join the outbox when due", run: moveScheduled[Tx]},
+		{name: "scheduled rows are moved once and in order", run: moveScheduledConcurrently[Tx]},
+		{name: "scheduled rows are cancelled or moved", run: cancelScheduled[Tx]},
+		{name: "scheduled rows are erased", run: eraseScheduled[Tx]},
+	}
+}
+
+// scheduleBase is fixed, so that rows can be due at the same time.
+var scheduleBase = time.Now().Truncate(time.Second)
+
+// scheduledRow returns a row of tenant acme that is due in so many days.
+func scheduledRow(id string, days int) driver.OutboxRecord {
+	return driver.OutboxRecord{
+		Key: driver.Key{Tenant: "acme"}, Destination: "orders", Message: broker.Message{ID: id},
+		DueAt: scheduleBase.Add(time.Duration(days) * 24 * time.Hour),
+	}
+}
+
+func (s *storeSuite[Tx]) schedule(rows ...driver.OutboxRecord) driver.Scheduler[Tx] {
+	s.Helper()
+	store := optional[driver.Scheduler[Tx]](s)
+	s.own(func(tx Tx) (err error) {
+		for _, row := range rows {
+			err = errors.Join(err, store.AddScheduled(s.ctx, tx, row))
+		}
+		return err
+	})
+	return store
+}
+
+func (s *storeSuite[Tx]) wantOutbox(f driver.OutboxFilter, ids ...string) []driver.OutboxRecord {
+	s.Helper()
+	rows, err := optional[driver.OutboxAdmin](s).ListOutbox(s.ctx, f, 1000)
+	if err != nil || !slices.Equal(messageIDs(rows), ids) {
+		s.Fatalf("rows of %+v: %q, %v; want %q", f, messageIDs(rows), err, ids)
+	}
+	return rows
+}
+
+func (s *storeSuite[Tx]) wantMoved(ids ...string) {
+	s.Helper()
+	rows, err := optional[driver.ScheduleQueue](s).MoveScheduled(s.ctx, "orders", 100)
+	if err != nil || !slices.Equal(messageIDs(rows), ids) {
+		s.Fatalf("moved %q, %v; want %q", messageIDs(rows), err, ids)
+	}
+}
+
+func messageIDs(rows []driver.OutboxRecord) (ids []string) {
+	for i := range rows {
+		ids = append(ids, rows[i].Message.ID)
+	}
+	return ids
+}
+
+// Only the due rows of the destination move. They keep their content, and were not late before they existed.
+func moveScheduled[Tx any](s *storeSuite[Tx]) {
+	whole := scheduledRow("whole", -1)
+	mail := scheduledRow("mail", -1)
+	whole.Lane = 7
+	whole.Consumer = "billing"
+	whole.MessageKey = "K1"
+	mail.Destination = "mail"
+	whole.Message = broker.Message{ID: "whole", Key: []byte{0, 0xff}, Headers: broker.Headers{{Name: "type", Value: []byte("paid")}}, Body: []byte{}}
+	store := s.schedule(whole, scheduledRow("later", 1), scheduledRow("first", -2), mail)
+	queue := optional[driver.OutboxQueue](s)
+	if backlog, err := queue.CountOutbox(s.ctx); err != nil || len(backlog) > 0 {
+		s.Errorf("backlog %+v, %v", backlog, err)
+	}
+	s.wantMoved("first", "whole")
+	if due, err := store.PollScheduled(s.ctx, []string{"orders", "mail", "other"}); err != nil || !slices.Equal(due, []string{"mail"}) {
+		s.Errorf("due destinations %q, %v", due, err)
+	}
+	s.wantOutbox(driver.OutboxFilter{}, "first", "whole")
+	if left := s.wantOutbox(driver.OutboxFilter{Scheduled: true}, "later", "mail"); !left[1].DueAt.Equal(mail.DueAt) {
+		s.Errorf("DueAt is %v, want %v", left[1].DueAt, mail.DueAt)
+	}
+	entries, err := store.ScanLanes(s.ctx, "orders", []int64{7, 8}, 10)
+	if err != nil {
+		s.Fatal(err)
+	}
+	batch, err := queue.LeaseOutbox(s.ctx, driver.OutboxLease{Destination: "orders", Token: 1, For: time.Minute}, entries)
+	if err != nil || len(batch.Rows) != 1 {
+		s.Fatalf("rows of lane 7: %+v, %v", batch.Rows, err)
+	}
+	got := batch.Rows[0]
+	whole.Message.Time = got.Message.Time
+	if got.Key != whole.Key || !reflect.DeepEqual(got.Message, whole.Message) || time.Since(got.Message.Time) > time.Hour/2 {
+		s.Errorf("the row is %+v, want %+v with a recent time", got, whole)
+	}
+	s.outside("update inbox_outbox set attempts = 1, retry_at = created_at where message_id = 'first'")
+	s.schedule(scheduledRow("held", -1))
+	s.wantMoved("held")
+	if entries, err := store.ScanLanes(s.ctx, "orders", []int64{0, 7}, 10); err != nil || len(entries) != 1 || entries[0].Lane != 7 {
+		s.Errorf("with a refused row in lane 0: %+v, %v", entries, err)
+	}
+}
+
+func moveScheduledConcurrently[Tx any](s *storeSuite[Tx]) {
+	var rows []driver.OutboxRecord
+	for i := range 120 {
+		rows = append(rows, scheduledRow(fmt.Sprint(i), -1-i%7))
+		rows[i].Tenant = fmt.Sprint("tenant ", i%5)
+	}
+	store := s.schedule(rows...)
+	var movers []<-chan error
+	for _, limit := range []int{3, 5, 33} {
+		movers = append(movers, async(func() error {
+			for {
+				if moved, err := store.MoveScheduled(s.ctx, "orders", limit); err != nil || len(moved) == 0 {
+					return err
+				}
+			}
+		}))
+	}
+	for _, done := range movers {
+		if err := <-done; err != nil {
+			s.Error(err)
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b driver.OutboxRecord) int { return a.DueAt.Compare(b.DueAt) })
+	s.wantOutbox(driver.OutboxFilter{}, messageIDs(rows)...)
+	s.wantOutbox(driver.OutboxFilter{Scheduled: true})
+}
+
+// A cancel counts only if it commits and has the tenant. While it is open, no later row of its lane moves.
+func cancelScheduled[Tx any](s *storeSuite[Tx]) {
+	other := scheduledRow("other lane", -1)
+	other.Lane = 1
+	store := s.schedule(scheduledRow("cancelled", -4), scheduledRow("kept", -3), scheduledRow("behind", -2), other)
+	cancel := func(tx Tx, tenant, id string, want bool) error {
+		found, err := store.CancelScheduled(s.ctx, tx, tenant, id)
+		if found != want {
+			s.Errorf("cancelling %q of %q: %v, want %v", id, tenant, found, want)
+		}
+		return err
+	}
+	s.own(func(tx Tx) error {
+		return errors.Join(cancel(tx, "zeta", "kept", false), cancel(tx, "acme", "cancelled", true), cancel(tx, "acme", "cancelled", false))
+	})
+	// After this call the store knows whether it is sharded.
+	if due, err := store.PollScheduled(s.ctx, []string{"orders"}); err != nil || len(due) != 1 {
+		s.Fatalf("due destinations: %q, %v", due, err)
+	}
+	rest := []string{"kept", "behind", "other lane"}
+	rollback := errors.New("roll back")
+	if err := s.Own(s.ctx, func(tx Tx) error {
+		err := cancel(tx, "acme", "kept", true)
+		if sharder, ok := abilities.Find[driver.Sharder](s.Store); (s.h.PostgreSQL || s.h.MySQL) && (!ok || !sharder.Sharded()) {
+			s.wantMoved("other lane")
+			rest = rest[:2]
+		}
+		return cmp.Or(err, rollback)
+	}); !errors.Is(err, rollback) {
+		s.Fatal(err)
+	}
+	s.wantMoved(rest...)
+	s.own(func(tx Tx) error { return cancel(tx, "acme", "kept", false) })
+}
+
+func eraseScheduled[Tx any](s *storeSuite[Tx]) {
+	caused := scheduledRow("caused", 1)
+	stays := scheduledRow("stays", 1)
+	caused.Key = driver.Key{Consumer: "billing", MessageKey: "K1"}
+	stays.Tenant = "zeta"
+	s.schedule(caused, stays, scheduledRow("a", 1), scheduledRow("b", 1), scheduledRow("c", 1), scheduledRow("moved", -1))
+	s.wantMoved("moved")
+	for r, want := range map[driver.EraseRequest]int{{MessageKey: "K1"}: 1, {Tenant: "acme", Limit: 2}: 4} {
+		if done := s.erase(r); done != (driver.Erased{Outbox: want}) {
+			s.Errorf("%+v: %+v, want %d outbox messages", r, done, want)
+		}
+	}
+	s.wantOutbox(driver.OutboxFilter{Scheduled: true}, "stays")
+}

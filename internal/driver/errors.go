@@ -1,0 +1,94 @@
+package driver
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// The errors that stores wrap. Package inbox has the same values and describes each.
+var (
+	ErrNoSchema      = errors.New("the inbox tables are missing (make them with `ackafter migrate up`)")
+	ErrSchemaVersion = errors.New("the inbox tables have another version")
+	ErrNotFound      = errors.New("not found")
+	ErrInFlight      = errors.New("the key is being worked on elsewhere")
+	ErrLeaseLost     = errors.New("the lease of the key was lost")
+	ErrSwallowed     = errors.New("the handler reported success although one of its statements failed")
+	ErrYielded       = errors.New("the message had to wait for a lock and runs again in the next transaction")
+	ErrTxEnded       = errors.New("the handler ended the transaction, which belongs to the inbox")
+	ErrRefused       = errors.New("refused: the transaction belongs to the inbox")
+	ErrNotCommitted  = errors.New("the transaction was rolled back")
+	ErrCommitUnknown = errors.New("no answer to COMMIT: it is not known whether it happened")
+)
+
+// KeyDefinitionError means that a consumer's name is registered with another key function. Either another
+// consumer uses the name, or the function has changed or the consumer was renamed, so that every message
+// would count as new.
+type KeyDefinitionError struct {
+	Consumer string
+	Stored   string
+	Now      string
+}
+
+func (e *KeyDefinitionError) Error() string {
+	if to, ok := RenamedTo(e.Stored); ok {
+		return fmt.Sprintf("inbox: consumer %q was renamed to %q, which now has its keys: use that name; "+
+			"to give the old name to a new consumer, for which every message is new, set Config.ReplacesKey to %q",
+			e.Consumer, to, e.Stored)
+	}
+	return fmt.Sprintf("inbox: consumer %q: another consumer, webhook or HTTP middleware may use this name, and each needs its own: "+
+		"the stored keys were made by %q, but this key function is %q; only if it is the same consumer and its key function has changed, "+
+		"set Config.PreviousKey to the old function; once its keys are purged, set Config.ReplacesKey to the stored definition instead; "+
+		"if the old function has never stored a key, as after a typo in a field's name, stop every process that still has it, "+
+		"set Config.ReplacesKey to %[2]q, and retry the dead letters with the reason \"invalid key\"",
+		e.Consumer, e.Stored, e.Now)
+}
+
+// SchemaVersionError is an ErrSchemaVersion with both versions.
+type SchemaVersionError struct {
+	Have, Need int
+}
+
+func (e *SchemaVersionError) Error() string {
+	todo := "run `ackafter migrate up`"
+	if e.Have > e.Need {
+		todo = "use a newer release of ackafter"
+	}
+	return fmt.Sprintf("the inbox tables have version %d, this release needs version %d; %s", e.Have, e.Need, todo)
+}
+
+// Is reports whether target is ErrSchemaVersion.
+func (e *SchemaVersionError) Is(target error) bool { return target == ErrSchemaVersion }
+
+// StatementError is a failed statement of a handler. Stores wrap it together with ErrSwallowed.
+type StatementError struct {
+	// SQL is the statement's text, without arguments.
+	SQL string
+	// Err is the database's error.
+	Err error
+}
+
+func (e *StatementError) Error() string { return fmt.Sprintf("statement %q: %v", e.SQL, e.Err) }
+
+// Unwrap returns the database's error.
+func (e *StatementError) Unwrap() error { return e.Err }
+
+// LeasedError is an ErrInFlight for a key that is leased, see Leaser.
+type LeasedError struct {
+	// Stored is the row of the key.
+	Stored *Record
+	// Left is the time until the lease ends, or zero if it has expired. Only Leaser.Acquire takes
+	// over an expired lease. For other claims the key stays in flight, since its work may be partly
+	// done.
+	Left time.Duration
+}
+
+func (e *LeasedError) Error() string {
+	if e.Left <= 0 {
+		return fmt.Sprintf("%v: its lease has expired, and another attempt can take over", ErrInFlight)
+	}
+	return fmt.Sprintf("%v: it is leased for %v more", ErrInFlight, e.Left.Round(time.Millisecond))
+}
+
+// Unwrap returns ErrInFlight.
+func (e *LeasedError) Unwrap() error { return ErrInFlight }

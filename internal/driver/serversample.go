@@ -1,0 +1,51 @@
+package driver
+
+import "context"
+
+// ServerSampler is what this package needs of the database. Its method may be called concurrently.
+type ServerSampler interface {
+	// Sample sends one statement. Without withHolder it sets only Sample.Restricted, and reads no statistics view. Other
+	// databases than PostgreSQL return errors.ErrUnsupported.
+	Sample(ctx context.Context, withHolder bool) (ServerSample, error)
+}
+
+// ServerSample is the state of the server at one moment.
+type ServerSample struct {
+	// Restricted names the tables on which row-level security restricts the role.
+	Restricted []string `json:"restricted"`
+	// DeadRows is the server's estimate for all of ackafter's tables.
+	DeadRows int64 `json:"dead_rows"`
+	// NextXID is the transaction id after the last one that has ended.
+	NextXID uint32 `json:"next_xid"`
+	// Oldest is nil if nothing has a transaction id or a snapshot.
+	Oldest *VacuumHolder `json:"oldest"`
+}
+
+// VacuumHolder keeps vacuum from removing the rows that were deleted since a transaction id.
+type VacuumHolder struct {
+	Cause string `json:"cause"`
+	// Name is a process id, a transaction id or the name of a slot.
+	Name string `json:"name"`
+	XID  uint32 `json:"xid"`
+	// Micros is its age. It is nil if the server does not tell this role.
+	Micros *int64 `json:"micros"`
+}
+
+// The causes. They are values of a metric's attribute.
+const (
+	HeldByTransaction = "transaction"
+	HeldByPrepared    = "prepared_transaction"
+	HeldByStandby     = "standby"
+	HeldBySlot        = "replication_slot"
+)
+
+// WatchProvider is implemented by the stores that embed a Provided. That adds nothing to their exported methods.
+type WatchProvider interface{ Watched() ServerSampler }
+
+// WatchProvided implements Provider.
+type WatchProvided struct{ store ServerSampler }
+
+// ProvideWatch returns the Provided of s.
+func ProvideWatch(s ServerSampler) WatchProvided { return WatchProvided{s} }
+
+func (p WatchProvided) Watched() ServerSampler { return p.store }

@@ -1,0 +1,122 @@
+package failover
+
+import (
+	"context"
+	"hash/crc32"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
+)
+
+// A mark on the group's offset says that a consumer with checkpoints has committed it. This file is about the marks that
+// the database cannot account for. Each has a harmless cause and one that loses messages, and the consumer cannot tell
+// which applies. So it continues at the group's offset, and makes an open report that names both.
+//
+// It does not rewind after a change of identity even if the loss is likely. The handlers would send new outbox ids, and
+// nobody could take back what the receivers then do twice.
+
+const (
+	checkNoCheckpoint = "The database has no checkpoint for these partitions, although the group's offsets were committed with one. " +
+		"Nothing is lost if the offsets were copied with their metadata from another group, if migration 12 was undone and " +
+		"repeated, if a move left only inbox_checkpoints behind, or if you have emptied the tables on purpose. " +
+		"But after a restore or a failover, have the messages since the backup delivered again, which repeats their external effects."
+	checkOtherIdentity = "The group's offsets are ahead of the checkpoints, and were committed for a database with another identity, " +
+		"as when a dump is loaded without its row of inbox_schema. The consumer has not rewound. Nothing is lost if you have " +
+		"skipped these records with a tool that keeps an offset's metadata, or if a move left only the checkpoints and that row behind. " +
+		"Otherwise set inbox_schema.outbox_identity to the original's value, so that outbox messages keep their ids, and have the " +
+		"messages delivered again, which repeats their external effects."
+	checkOtherDatabase = driver.NothingLost + ", but another database has read in this Kafka group: the group's offsets are ahead " +
+		"of the checkpoints, and were not committed for this database. Give the other deployment, such as staging, a group of its own. " +
+		"Then have the records delivered that this database has missed. That is not needed if you have skipped them on purpose, " +
+		"with a tool that keeps an offset's metadata."
+)
+
+// unsure collects the partitions whose marks are not accounted for.
+type unsure struct {
+	noCheckpoint  []string
+	otherIdentity []string
+	from          time.Time // the oldest checkpoint of otherIdentity
+	rewinds       rewinds
+
+	// otherDatabase has the partitions that were read elsewhere, although this database has kept its identity.
+	otherDatabase driver.Loss
+	missed        rewinds // of otherDatabase
+	// takenGroup is the group of a partition that starts at another database's commit, or empty.
+	takenGroup string
+}
+
+func (u *unsure) otherDatabaseReport(consumer string) driver.Loss {
+	u.otherDatabase.Checks = []string{checkOtherDatabase}
+	u.otherDatabase.Commands = u.missed.commands(consumer)
+	return u.otherDatabase
+}
+
+func (u *unsure) reports(consumer string) []driver.Loss {
+	return []driver.Loss{
+		{To: time.Now(), Sources: u.noCheckpoint, Checks: []string{checkNoCheckpoint}},
+		{From: u.from, To: time.Now(), Sources: u.otherIdentity, Checks: []string{checkOtherIdentity}, Commands: u.rewinds.commands(consumer)},
+	}
+}
+
+// identitySum is the position of the rows with driver.IdentityPrefix. This is a stored format.
+func (w *Watch) identitySum() int64 { return int64(crc32.ChecksumIEEE([]byte(w.database))) }
+
+// readers returns the consumers of the partitions that are ahead of their checkpoints, by source. Usually there is none.
+func (w *Watch) readers(ctx context.Context, state driver.CheckpointState, offsets []checkpoint.Offset) (map[string][]string, error) {
+	var sources []string
+	for _, o := range offsets {
+		hasHistory := o.MarkFits != nil || o.Stored != checkpoint.None
+		if hasHistory && state.Rows[o.Name].Position < o.Acked {
+			sources = append(sources, o.Source)
+		}
+	}
+	if len(sources) == 0 {
+		return nil, nil
+	}
+	return w.cfg.Store.Readers(ctx, sources)
+}
+
+// judgeMark precedes restartPartition. If the partition's mark cannot be trusted, it sets o.Stored to checkpoint.None.
+func (w *Watch) judgeMark(o *checkpoint.Offset, state driver.CheckpointState, found *finding) {
+	if o.MarkFits == nil {
+		return
+	}
+	row, hasRow := state.Rows[o.Name]
+	if !hasRow {
+		isKnownLoss := found.ofProcess || w.lostOrigin(o.Name, state) != nil
+		if isKnownLoss && o.Stored != checkpoint.None {
+			return
+		}
+		// A new database can take over a group. Then the mark does not fit, and the consumer has had no message here.
+		if o.Stored != checkpoint.None || slices.Contains(found.readers[o.Source], w.cfg.Consumer) {
+			found.unsure.noCheckpoint = append(found.unsure.noCheckpoint, o.Source)
+		} else {
+			found.unsure.takenGroup = o.Group
+		}
+		o.Stored = checkpoint.None
+		return
+	}
+	identity, hasIdentity := state.Rows[driver.IdentityPrefix+o.Name] // Release 0.6.0 stored none.
+	if hasIdentity && identity.Position != w.identitySum() {
+		o.Stored = checkpoint.None // The mark can only fit by chance.
+	}
+	if o.Stored != checkpoint.None || row.Position >= o.Acked {
+		return
+	}
+	u := &found.unsure
+	if hasKeptIdentity := hasIdentity && identity.Position == w.identitySum(); hasKeptIdentity {
+		isSkip := o.MarkFits(row.Position) && w.shared.name() == "" // A tool has kept the metadata.
+		if !isSkip {
+			addSkip(&u.otherDatabase, o.Source, row.SavedAt)
+			u.missed.add(o, row.Position)
+		}
+		return
+	}
+	u.otherIdentity = append(u.otherIdentity, o.Source)
+	u.rewinds.add(o, row.Position)
+	if u.from.IsZero() || row.SavedAt.Before(u.from) {
+		u.from = row.SavedAt
+	}
+}

@@ -1,0 +1,131 @@
+package failover
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// A process that has reports reads them every checkInterval, to see that they are dismissed. Any other reads them every
+// reportInterval, to take over those of a process that has ended.
+const reportInterval = time.Minute
+
+// reports holds the consumer's reports. Only the holder of Watch.lock changes them, and it may read without mu. It
+// replaces the slices in a report instead of changing their elements.
+type reports struct {
+	mu      sync.Mutex
+	saved   []driver.Loss
+	unsaved []driver.Loss
+	takenAt time.Time // see takeRefresh
+
+	hasUnread     atomic.Bool    // a report has records to read again
+	pendingChecks []pendingCheck // those that are not yet in their reports; anybody may add one under mu
+
+	readAt     time.Time
+	unreadable bool      // the database has rejected the last read
+	rejectedAt time.Time // when the database last rejected a write of a report
+}
+
+func (r *reports) list() []driver.Loss {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var all []driver.Loss
+	for _, loss := range slices.Concat(r.saved, r.unsaved) {
+		if time.Since(loss.Found) <= driver.LossRetention {
+			loss.Sources = slices.Clone(loss.Sources)
+			loss.Checks = slices.Clone(loss.Checks)
+			loss.Unread = slices.Clone(loss.Unread)
+			loss.Commands = slices.Clone(loss.Commands)
+			all = append(all, loss)
+		}
+	}
+	return all
+}
+
+func (r *reports) set(saved, unsaved []driver.Loss) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.saved = saved
+	r.unsaved = unsaved
+	r.hasUnread.Store(slices.ContainsFunc(slices.Concat(saved, unsaved), func(l driver.Loss) bool { return len(l.Unread) > 0 }))
+}
+
+func (r *reports) add(loss driver.Loss) { r.set(r.saved, append(r.unsaved, loss)) }
+
+func (r *reports) markUnsaved() { r.set(nil, r.list()) }
+
+// takeRefresh is for a process without a Run. While it has reports, it tells one request per checkInterval to store and read them.
+func (r *reports) takeRefresh() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	isDue := len(r.saved)+len(r.unsaved) > 0 && time.Since(r.takenAt) >= checkInterval
+	if isDue {
+		r.takenAt = time.Now()
+	}
+	return isDue
+}
+
+// saveReports stores the new reports. If the database rejects the write, they stay in memory and recovery continues.
+func (w *Watch) saveReports(ctx context.Context) error {
+	r := &w.reports
+	w.addPendingChecks(ctx)
+	for len(r.unsaved) > 0 && time.Since(r.rejectedAt) >= reportInterval {
+		switch err := w.cfg.Store.SaveLoss(ctx, &r.unsaved[0]); {
+		case w.isRejection(ctx, err):
+			r.rejectedAt = time.Now()
+			w.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: storing a report of lost commits failed: only this process shows it", slog.Any("error", err))
+		case err != nil:
+			return err
+		default:
+			r.set(append(r.saved, r.unsaved[0]), r.unsaved[1:])
+		}
+	}
+	return nil
+}
+
+// refreshReports reads the reports if that is due. It follows a check of the server, so that a report which the database
+// has lost does not pass for a dismissed one.
+func (w *Watch) refreshReports(ctx context.Context) error {
+	interval := reportInterval
+	read := w.cfg.Store.Losses
+	if len(w.reports.saved) > 0 {
+		interval = checkInterval - saveInterval
+		read = w.cfg.Store.PrimaryLosses // A standby may not have them yet.
+	}
+	if time.Since(w.reports.readAt) < interval {
+		return nil
+	}
+	if err := w.saveReports(ctx); err != nil {
+		return err
+	}
+	return w.readReports(ctx, read)
+}
+
+func (w *Watch) readReports(ctx context.Context, read func(ctx context.Context, consumer string) ([]driver.Loss, error)) error {
+	r := &w.reports
+	if r.unreadable { // The server would log each rejected query.
+		grants, err := w.cfg.Store.Grants(ctx)
+		if err != nil || !grants.ReadLosses {
+			r.readAt = time.Now()
+			return err
+		}
+	}
+	stored, err := read(ctx, w.cfg.Consumer)
+	r.unreadable = w.isRejection(ctx, err)
+	switch {
+	case err == nil:
+		isUnsaved := func(loss driver.Loss) bool {
+			return slices.ContainsFunc(r.unsaved, func(other driver.Loss) bool { return other.ID == loss.ID })
+		}
+		r.set(slices.DeleteFunc(stored, isUnsaved), r.unsaved)
+	case !r.unreadable:
+		return err
+	}
+	r.readAt = time.Now()
+	return nil
+}

@@ -1,0 +1,174 @@
+package failover
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
+)
+
+// The callers of this file's methods hold Watch.lock.
+
+// renewAfter is when an idle process saves its checkpoint again, so that no other deletes it. An old checkpoint would
+// also make a loss seem too old for the keys, see isLate.
+func (w *Watch) renewAfter() time.Duration {
+	if w.cfg.Retention > 0 {
+		return min(driver.ProcessRetention/3, max(w.cfg.Retention/4, time.Minute))
+	}
+	return driver.ProcessRetention / 3
+}
+
+func isSuspended(o checkpoint.Offset) bool { return o.Suspended }
+func hasMoved(o checkpoint.Offset) bool    { return !o.Suspended && o.Acked != o.Stored }
+
+// step does what is due.
+func (w *Watch) step(ctx context.Context) error {
+	if !w.on.Load() {
+		if err := w.turnOnIfPossible(ctx); err != nil || !w.on.Load() {
+			return err
+		}
+	}
+	if err := w.saveOrCheck(ctx); err != nil {
+		return err
+	}
+	if err := w.followChange(ctx); err != nil {
+		return err
+	}
+	if w.saved != 0 && !w.swept {
+		w.swept = true
+		_ = w.cfg.Store.Sweep(ctx) // The next process tries again.
+	}
+	return nil
+}
+
+// turnOnIfPossible asks for the grants before it repeats a rejected call, which the server would log each time.
+func (w *Watch) turnOnIfPossible(ctx context.Context) error {
+	if !w.sources.areDisabled() {
+		return w.turnOn(ctx)
+	}
+	if time.Since(w.checkedAt) < rejectionGrace {
+		return nil
+	}
+	grants, err := w.cfg.Store.Grants(ctx)
+	if err != nil {
+		return err
+	}
+	if !grants.SaveCheckpoints {
+		w.checkedAt = time.Now()
+		return nil
+	}
+	return w.turnOn(ctx)
+}
+
+func (w *Watch) saveOrCheck(ctx context.Context) error {
+	offsets := w.sources.offsets()
+	elapsed := time.Since(w.checkedAt.Add(-saveInterval / 4)) // The previous call ended after its tick.
+	isOutdated := w.commits.latest() > w.saved || w.now()-w.saved > w.renewAfter().Microseconds()
+	switch {
+	case slices.ContainsFunc(offsets, isSuspended):
+		return w.reconcile(ctx)
+	case slices.ContainsFunc(offsets, hasMoved) && elapsed >= saveInterval:
+		return w.save(ctx, nil)
+	case elapsed < checkInterval:
+		return nil
+	case w.cfg.Embedded && len(offsets) == 0:
+		return w.refreshReports(ctx)
+	case isOutdated:
+		return w.save(ctx, nil)
+	}
+	return w.check(ctx)
+}
+
+// check looks for a change without writing.
+func (w *Watch) check(ctx context.Context) error {
+	state, err := w.cfg.Store.Read(ctx, []string{w.name})
+	if err != nil {
+		return err
+	}
+	if seemsChanged := !w.servers.accepts(state.Server) || state.Rows[w.name].Position < w.saved; seemsChanged {
+		// A pooler may have asked a standby. If the primary does not answer, the change counts.
+		if confirmed, err := w.cfg.Store.ReadPrimary(ctx, []string{w.name}); err == nil {
+			state = confirmed
+		}
+	}
+	if !w.isUnchanged(state) {
+		return nil
+	}
+	w.succeeded(ctx)
+	return w.refreshReports(ctx)
+}
+
+// followChange reconciles if the server has changed.
+func (w *Watch) followChange(ctx context.Context) error {
+	if _, reconciled := w.servers.status(); reconciled || !w.on.Load() {
+		return nil
+	}
+	return w.reconcile(ctx)
+}
+
+// flush saves the offsets before a source gives partitions up.
+func (w *Watch) flush(ctx context.Context) error {
+	if !w.on.Load() {
+		return nil
+	}
+	if err := w.save(ctx, nil); err != nil {
+		return err
+	}
+	return w.followChange(ctx)
+}
+
+// observe records a change if state is from another server, or lacks the process's last checkpoint.
+func (w *Watch) observe(state driver.CheckpointState) {
+	w.servers.see(state.Server)
+	if state.Rows[w.name].Position < w.saved {
+		w.servers.noteChange()
+	}
+}
+
+// isUnchanged calls observe, and reports whether all changes are reconciled.
+func (w *Watch) isUnchanged(state driver.CheckpointState) bool {
+	w.observe(state)
+	_, reconciled := w.servers.status()
+	return reconciled
+}
+
+// save stores the process's checkpoint, the offsets that have moved, and those of the suspended partitions in resumed.
+// It stores nothing if the server has changed. The offsets are taken first, so their commits precede that check.
+func (w *Watch) save(ctx context.Context, resumed []checkpoint.Offset) error {
+	now := max(w.now(), w.saved+1)
+	offsets := slices.DeleteFunc(w.sources.offsets(), func(o checkpoint.Offset) bool { return !hasMoved(o) })
+	offsets = append(offsets, resumed...)
+	changes := []driver.CheckpointChange{{Name: w.name, Position: now}}
+	for _, o := range offsets {
+		changes = append(changes, driver.CheckpointChange{Name: o.Name, Position: o.Acked, Reset: o.Stored == checkpoint.None})
+		w.acked[o.Source] = lastAck{o.Name, o.Acked}
+		w.reports.noteSkip(o.Name, o.Deleted)
+	}
+	for _, o := range resumed {
+		changes = append(changes, driver.CheckpointChange{Name: driver.IdentityPrefix + o.Name, Position: w.identitySum(), Reset: true})
+		changes = append(changes, driver.CheckpointChange{Name: startedName(&o), Reset: true})
+	}
+	// A report comes first, because the new offsets remove its evidence.
+	if err := w.saveReports(ctx); err != nil {
+		return err
+	}
+	var allowed bool
+	allow := func(state driver.CheckpointState) bool {
+		allowed = w.isUnchanged(state)
+		return allowed
+	}
+	if err := w.cfg.Store.Save(ctx, w.name, allow, changes); err != nil || !allowed {
+		return err
+	}
+	w.saved = now
+	w.firstSaved = cmp.Or(w.firstSaved, now)
+	for _, o := range offsets {
+		o.Saved(o.Acked)
+	}
+	w.reports.dropRead(offsets)
+	w.succeeded(ctx)
+	return w.refreshReports(ctx)
+}

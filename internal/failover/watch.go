@@ -1,0 +1,249 @@
+package failover
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// saveInterval is the time between two checkpoints while offsets move.
+	saveInterval = time.Second
+	// checkInterval is that time for other work, and the time between two reads of an idle process.
+	checkInterval = 5 * time.Second
+	// rejectionGrace is how long the database may reject checkpoints that have worked before the Watch turns them off. A
+	// restore or a change of credentials can cause such errors. It is also the time between two tries to turn them on.
+	rejectionGrace = 15 * time.Second
+	// stopTimeout is how long the database may delay the end of a Run.
+	stopTimeout = 2 * time.Second
+)
+
+// Config configures a Watch.
+type Config struct {
+	job.Env
+	Store  driver.Checkpoints
+	Peeker driver.Peeker
+	// Rewind makes partitions continue at their checkpoints. Otherwise a loss is only reported.
+	Rewind bool
+	// Retention is how long the consumer keeps a key, or 0 for ever.
+	Retention time.Duration
+	// Embedded means that the database has no server that could fail over. It is watched only for partitions.
+	Embedded bool
+	// Accept has the codes of the findings that an operator has accepted. They are only logged.
+	Accept []string
+	// OnChange is called after the database was restarted or replaced. It must not block.
+	OnChange func()
+	// OnStep is called by Run about once a second, unless the database is down.
+	OnStep func(context.Context)
+}
+
+// Watch watches the database for one consumer. Its methods may be called concurrently. A nil *Watch does nothing.
+type Watch struct {
+	cfg      Config
+	name     string // of the process's checkpoint
+	database string // set by Start
+	started  time.Time
+	wake     job.Wake
+	runs     atomic.Int32
+	on       atomic.Bool // the tables are known to be usable
+
+	servers servers
+	commits commits
+	sources sources
+	reports reports
+	shared  sharedGroup
+
+	// lock protects the fields below, and is held during calls of the store.
+	lock          chan struct{}
+	saved         int64  // the process's checkpoint; 0: none
+	firstSaved    int64  // the first value of saved
+	primary       string // the server on which the checkpoints were last read
+	checkedAt     time.Time
+	swept         bool
+	origins       map[string]origin  // by the name of a checkpoint
+	acked         map[string]lastAck // by the source of each partition that this process has had
+	rejectedSince time.Time
+	failures      job.FailureLog
+}
+
+// New returns a Watch. It does not use the database.
+func New(cfg Config) *Watch {
+	return &Watch{
+		cfg: cfg, name: driver.ProcessPrefix + rand.Text(), started: time.Now(), wake: job.NewWake(), lock: make(chan struct{}, 1),
+		origins: map[string]origin{}, acked: map[string]lastAck{},
+		failures: job.FailureLog{
+			Failed:    "inbox: storing checkpoints failed: newly assigned Kafka partitions wait",
+			Recovered: "inbox: storing checkpoints works again",
+		},
+	}
+}
+
+// now returns the microseconds since 1970 on a clock that never goes back.
+func (w *Watch) now() int64 { return w.started.Add(time.Since(w.started)).UnixMicro() }
+
+// Start precedes the consumer's first transaction. If it fails, Run tries again. database is driver.Registration.Identity.
+func (w *Watch) Start(ctx context.Context, database string) {
+	if w != nil {
+		w.database = database
+		_ = w.withLock(ctx, w.turnOn) // It is logged.
+	}
+}
+
+// Run stores and checks the checkpoints until ctx is canceled. Each Run of the consumer calls it.
+func (w *Watch) Run(ctx context.Context) {
+	if w == nil {
+		return
+	}
+	w.runs.Add(1)
+	defer w.runs.Add(-1)
+	defer w.checkAtStop(ctx)
+	ticker := time.NewTicker(saveInterval)
+	defer ticker.Stop()
+	for w.cfg.WaitForDatabase(ctx) {
+		_ = w.withLock(ctx, w.step) // It is logged.
+		w.cfg.OnStep(ctx)
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		case <-w.wake:
+		}
+	}
+}
+
+// checkAtStop is the last chance to notice a change that no fence has seen, as behind a pooler.
+func (w *Watch) checkAtStop(ctx context.Context) {
+	if w.commits.latest() == 0 || w.cfg.DatabaseIsDown() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	_ = w.withLock(ctx, func(ctx context.Context) error { // The error is logged.
+		if err := w.check(ctx); err != nil {
+			return err
+		}
+		return w.followChange(ctx)
+	})
+}
+
+// Fence returns the fence for one transaction, or nil if it needs none. If the server has changed, it first reconciles,
+// which loses the deliveries of rewound partitions.
+func (w *Watch) Fence(ctx context.Context) (driver.Fence, error) {
+	if w == nil || w.cfg.Embedded {
+		return nil, nil
+	}
+	if w.runs.Load() == 0 && w.reports.takeRefresh() {
+		_ = w.withLock(ctx, w.check) // It is logged.
+	}
+	for w.on.Load() {
+		if changes, reconciled := w.servers.status(); reconciled {
+			return w.servers.fence(changes), nil
+		}
+		if err := w.withLock(ctx, w.followChange); err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// Committed records a message that this process has handled or parked.
+func (w *Watch) Committed(claim *driver.Claim, evidence Evidence) {
+	if w != nil && w.on.Load() && !w.cfg.Embedded {
+		w.commits.add(w.now, claim, evidence)
+	}
+}
+
+// Losses returns the consumer's reports, oldest first.
+func (w *Watch) Losses() []driver.Loss {
+	if w == nil {
+		return nil
+	}
+	return w.reports.list()
+}
+
+// withLock calls work under the lock. It turns checkpoints off if they cannot work, and then returns nil.
+func (w *Watch) withLock(ctx context.Context, work func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, job.PollTimeout)
+	defer cancel()
+	select {
+	case w.lock <- struct{}{}:
+		defer func() { <-w.lock }()
+	case <-limited.Done():
+		return limited.Err()
+	}
+	err := work(limited)
+	if err == nil {
+		return nil
+	}
+	if w.isLasting(limited, err) {
+		w.turnOff(ctx, err)
+		return nil
+	}
+	w.servers.forgetPeers()
+	if w.cfg.DB.Classify(err) != driver.ClassUnavailable { // The consumer reports an outage.
+		w.failures.Note(ctx, w.cfg.Env, err)
+	}
+	return err
+}
+
+// succeeded follows a call that has done all that was due.
+func (w *Watch) succeeded(ctx context.Context) {
+	w.checkedAt = time.Now()
+	w.rejectedSince = time.Time{}
+	w.failures.Note(ctx, w.cfg.Env, nil)
+}
+
+func (w *Watch) isRejection(ctx context.Context, err error) bool {
+	return err != nil && ctx.Err() == nil && w.cfg.DB.Classify(err) == driver.ClassMessage
+}
+
+// isLasting reports whether a working database will keep rejecting checkpoints, as for a missing migration or grant.
+func (w *Watch) isLasting(ctx context.Context, err error) bool {
+	if errors.Is(err, driver.ErrSchemaVersion) && !errors.Is(err, driver.ErrNoSchema) {
+		return true
+	}
+	if !w.isRejection(ctx, err) || w.cfg.DB.Check(ctx) != nil {
+		w.rejectedSince = time.Time{}
+		return false
+	}
+	if w.rejectedSince.IsZero() {
+		w.rejectedSince = time.Now()
+	}
+	isClear := sqlstate.RejectsStatement(err) || errors.Is(err, driver.ErrNoSchema)
+	neverWorked := w.saved == 0 && isClear
+	return neverWorked || time.Since(w.rejectedSince) >= rejectionGrace
+}
+
+func (w *Watch) turnOn(ctx context.Context) error {
+	state, err := w.cfg.Store.ReadPrimary(ctx, []string{w.name})
+	if err != nil {
+		return err
+	}
+	w.servers.reset(state.Server)
+	w.primary = state.Server
+	w.on.Store(true)
+	w.sources.enable(true)
+	return w.readReports(ctx, w.cfg.Store.Losses)
+}
+
+func (w *Watch) turnOff(ctx context.Context, cause error) {
+	level := slog.LevelDebug // The check at the start reports what is missing.
+	if w.saved != 0 {
+		level = slog.LevelWarn
+	}
+	w.cfg.Log.LogAttrs(ctx, level, "inbox: checkpoints are off: the consumer cannot notice or recover lost commits", slog.Any("error", cause))
+	w.on.Store(false)
+	w.sources.enable(false)
+	w.commits.clear()
+	clear(w.origins)
+	w.saved = 0
+	w.firstSaved = 0
+	w.checkedAt = time.Now()
+}

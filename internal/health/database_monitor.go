@@ -1,0 +1,208 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// This file notices two conditions of a PostgreSQL server that cause no error: row-level security that hides
+// rows of the tables, and a transaction, standby or replication slot that holds back vacuum.
+
+const (
+	// sampleInterval is the time between two samples. While they fail, it doubles up to maxInterval.
+	sampleInterval    = 10 * time.Second
+	maxSampleInterval = time.Minute
+	sampleTimeout     = 5 * time.Second
+	// deniedDelay is how long a DatabaseMonitor leaves out the server's views after a rejection, which the server logs.
+	deniedDelay = time.Hour
+)
+
+// DatabaseMonitorConfig configures a DatabaseMonitor.
+type DatabaseMonitorConfig struct {
+	// Reader selects the tables whose row-level security matters.
+	Reader tables.Reader
+	// Accept has the codes of the findings that an operator has accepted. They are only logged.
+	Accept []string
+	Log    *slog.Logger
+	// Package begins the log messages.
+	Package string
+	// CheckedAtStart says that the caller logs the row-level security that exists at the start.
+	CheckedAtStart bool
+	// Unlogged removes the findings that another DatabaseMonitor of the process has just logged. It may be nil.
+	Unlogged func([]driver.Finding) []driver.Finding
+}
+
+// DatabaseState is what a DatabaseMonitor knows.
+type DatabaseState struct {
+	// Restricted names the reader's tables on which row-level security restricts the role, since RestrictedSince.
+	Restricted      []string
+	RestrictedSince time.Time
+	// Hold is nil unless something holds back vacuum for unusually long.
+	Hold *VacuumHold
+}
+
+// DatabaseMonitor samples the database for one consumer or relay, and logs the changes. Its methods may be called concurrently.
+// A nil *DatabaseMonitor finds nothing.
+type DatabaseMonitor struct {
+	store driver.ServerSampler
+	cfg   DatabaseMonitorConfig
+	state atomic.Pointer[DatabaseState] // nil before the first sample
+
+	mu       sync.Mutex // held during a sample
+	runs     int
+	due      time.Time
+	deniedAt time.Time
+	timeline timeline
+}
+
+// NewDatabaseMonitor returns nil if p is nil. It does not use the database.
+func NewDatabaseMonitor(p driver.WatchProvider, cfg DatabaseMonitorConfig) *DatabaseMonitor {
+	if p == nil {
+		return nil
+	}
+	return &DatabaseMonitor{store: p.Watched(), cfg: cfg}
+}
+
+// State returns the result of the last sample, without what was accepted. It is zero while no Run is in progress, and
+// does not use the database.
+func (m *DatabaseMonitor) State() (s DatabaseState) {
+	if m == nil {
+		return s
+	}
+	last := m.state.Load()
+	if last == nil {
+		return s
+	}
+	if !slices.Contains(m.cfg.Accept, RowSecurityCode) {
+		s.Restricted = slices.Clone(last.Restricted)
+		s.RestrictedSince = last.RestrictedSince
+	}
+	if last.Hold != nil && !slices.Contains(m.cfg.Accept, VacuumCode) {
+		s.Hold = new(*last.Hold)
+	}
+	return s
+}
+
+// Run takes samples until ctx is canceled. Concurrent calls share them. A failure keeps the last state.
+func (m *DatabaseMonitor) Run(ctx context.Context) {
+	if m == nil {
+		return
+	}
+	m.countRuns(1)
+	defer m.countRuns(-1)
+	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
+		switch err := m.sampleIfDue(ctx); {
+		case errors.Is(err, errors.ErrUnsupported):
+			return
+		case err == nil:
+			delay = sampleInterval
+		case ctx.Err() == nil: // The caller reports an outage.
+			m.log(ctx, slog.LevelDebug, "checking for long transactions and row-level security failed", slog.Any("error", err))
+			delay = min(max(2*delay, sampleInterval), maxSampleInterval)
+		}
+	}
+}
+
+func (m *DatabaseMonitor) countRuns(change int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.runs += change
+	if m.runs == 0 {
+		m.state.Store(nil)
+		m.due = time.Time{}
+	}
+}
+
+func (m *DatabaseMonitor) sampleIfDue(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	started := time.Now()
+	if started.Before(m.due) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	defer cancel()
+	withHolder := started.Sub(m.deniedAt) >= deniedDelay
+	sample, err := m.store.Sample(ctx, withHolder)
+	if denied := err; withHolder && sqlstate.IsDenied(denied) {
+		if sample, err = m.store.Sample(ctx, false); err == nil {
+			m.deniedAt = started
+			m.logFinding(ctx, UncheckedFinding(denied))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	m.due = started.Add(sampleInterval)
+	next := new(DatabaseState)
+	last := m.state.Load()
+	m.noteRestrictions(ctx, &sample, last, next)
+	m.noteHold(ctx, &sample, last, next)
+	m.state.Store(next)
+	return nil
+}
+
+// noteRestrictions fills in next. last is nil for the first sample.
+func (m *DatabaseMonitor) noteRestrictions(ctx context.Context, sample *driver.ServerSample, last, next *DatabaseState) {
+	next.Restricted = slices.DeleteFunc(sample.Restricted, func(name string) bool { return tables.Named(name).Readers&m.cfg.Reader == 0 })
+	next.RestrictedSince = time.Now()
+	var known []string
+	switch {
+	case last != nil:
+		known = last.Restricted
+		if slices.Equal(known, next.Restricted) {
+			next.RestrictedSince = last.RestrictedSince
+		}
+	case m.cfg.CheckedAtStart:
+		known = next.Restricted
+	}
+	for _, name := range next.Restricted {
+		if !slices.Contains(known, name) {
+			m.logFinding(ctx, RowSecurityFinding(name))
+		}
+	}
+	if len(known) > 0 && len(next.Restricted) == 0 {
+		m.log(ctx, slog.LevelInfo, "row-level security no longer restricts this role")
+	}
+}
+
+// noteHold is like noteRestrictions.
+func (m *DatabaseMonitor) noteHold(ctx context.Context, sample *driver.ServerSample, last, next *DatabaseState) {
+	var known *VacuumHold
+	if last != nil {
+		known = last.Hold
+	}
+	h := holdOf(sample, m.timeline.observe(sample))
+	if h != nil && isUnusual(sample, h) {
+		next.Hold = h
+	}
+	switch {
+	case next.Hold == nil && known != nil:
+		m.log(ctx, slog.LevelInfo, "vacuum is no longer held back")
+	case next.Hold != nil && (known == nil || known.subject() != h.subject()):
+		m.logFinding(ctx, h.Finding())
+	}
+}
+
+func (m *DatabaseMonitor) logFinding(ctx context.Context, f driver.Finding) {
+	found := []driver.Finding{f}
+	AcceptFindings(found, m.cfg.Accept)
+	if m.cfg.Unlogged != nil {
+		found = m.cfg.Unlogged(found)
+	}
+	LogFindings(ctx, m.cfg.Log, m.cfg.Package+": check", found)
+}
+
+func (m *DatabaseMonitor) log(ctx context.Context, level slog.Level, text string, attrs ...slog.Attr) {
+	m.cfg.Log.LogAttrs(ctx, level, m.cfg.Package+": "+text, attrs...) //nolint:sloglint // The callers' texts are constants.
+}

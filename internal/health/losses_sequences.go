@@ -1,0 +1,132 @@
+package health
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	sequenceCode    = "sequence_behind"
+	sequenceMeaning = "New rows get ids below those of old rows, as after a move by logical replication. " +
+		"The messages of a lane can then run or be sent out of order, and storing a row fails if its id is taken."
+
+	// sequenceInterval is the time between two looks at a lagging sequence. After errors it doubles, up to
+	// maxSequenceInterval.
+	sequenceInterval    = 5 * time.Second
+	maxSequenceInterval = time.Hour
+	sequenceTimeout     = 5 * time.Second
+)
+
+// Sequences remembers which of the tables' sequences lag behind their ids. Its methods may be called concurrently.
+// A nil *Sequences finds none.
+type Sequences struct {
+	store driver.Checkpoints
+
+	mu       sync.Mutex
+	lagging  []driver.LaggingSequence
+	isSound  bool // a look since the last Invalidate has found none
+	lookedAt time.Time
+	interval time.Duration // until the next look; 0: at once
+}
+
+// NewSequences returns nil if p is nil. It does not use the database.
+func NewSequences(p driver.CheckpointProvider) *Sequences {
+	if p == nil {
+		return nil
+	}
+	return &Sequences{store: driver.CheckpointsOf(p)}
+}
+
+// Check looks at the sequences, and returns a finding for each that lags. It returns no error, because other checks
+// report an outage.
+func (s *Sequences) Check(ctx context.Context) (found []driver.Finding) {
+	if s == nil {
+		return nil
+	}
+	lagging, err := s.store.LaggingSequences(ctx)
+	s.record(lagging, err)
+	for _, sequence := range lagging {
+		found = append(found, driver.Finding{
+			Code: sequenceCode, Severity: driver.SeverityWarning, Setting: sequence.Table + ".id", Value: "its sequence is behind the table",
+			Meaning: sequenceMeaning, Advice: sequenceAdvice(sequence.Advance),
+		})
+	}
+	return found
+}
+
+func (s *Sequences) record(lagging []driver.LaggingSequence, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lookedAt = time.Now()
+	s.isSound = err == nil && len(lagging) == 0
+	if err == nil || len(lagging) > 0 {
+		s.lagging = lagging
+	}
+	if err == nil {
+		s.interval = sequenceInterval
+	} else {
+		s.interval = min(max(2*s.interval, sequenceInterval), maxSequenceInterval)
+	}
+}
+
+func sequenceAdvice(advance string) string {
+	return "Stop the service, and run `" + advance + "` as the tables' owner (docs/moving-the-database.md)."
+}
+
+// Poll calls Check if that is due: at first, after Invalidate, and at intervals while a sequence lags.
+func (s *Sequences) Poll(ctx context.Context) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	isDue := !s.isSound && time.Since(s.lookedAt) >= s.interval
+	s.mu.Unlock()
+	if isDue {
+		ctx, cancel := context.WithTimeout(ctx, sequenceTimeout)
+		defer cancel()
+		s.Check(ctx)
+	}
+}
+
+// AwaitRepair calls Poll until no sequence is known to lag, or ctx is canceled.
+func (s *Sequences) AwaitRepair(ctx context.Context) {
+	for len(s.Lagging()) > 0 && retry.Sleep(ctx, sequenceInterval) {
+		s.Poll(ctx)
+	}
+}
+
+// Invalidate says that another server may have taken over. It does not block.
+func (s *Sequences) Invalidate() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isSound = false
+	s.interval = 0
+}
+
+// Lagging returns Health.LaggingSequences. It does not use the database.
+func (s *Sequences) Lagging() (statements []string) {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sequence := range s.lagging {
+		statements = append(statements, sequence.Advance)
+	}
+	return statements
+}
+
+// SequenceWarnings returns the lines for Health.Warnings.
+func SequenceWarnings(statements []string) (lines []string) {
+	for _, advance := range statements {
+		lines = append(lines, "a sequence is behind its table's ids, so lanes can lose their order. "+sequenceAdvice(advance))
+	}
+	return lines
+}

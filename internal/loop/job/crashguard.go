@@ -1,0 +1,235 @@
+package job
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// This file finds a message that crashes the process.
+//
+// A crash rolls back the handler's transaction, so the evidence is a mark: committed before the
+// handler runs, and removed after it. A mark costs two commits, so few messages get one.
+//
+//  1. After a Run has crashed, the messages that it may have been running are suspects. They get a
+//     mark and run concurrently as usual, because an evicted pod must not slow the consumer.
+//  2. A suspect that still has that mark was running at a second crash. It runs alone in the
+//     process, under a mark of another kind.
+//  3. With Config.MaxCrashes marks of that kind left over, it becomes a dead letter.
+//
+// The guard does not find a message that crashes the process after its handler has returned.
+
+// suspectFor is how long after a crash a delivery can be a suspect.
+const suspectFor = time.Hour
+
+// slots is a read-write lock whose wait a context can end. Each transaction holds one slot, and an
+// isolated message holds all. It spans the process, so that one consumer's message is not blamed
+// for a crash in another consumer.
+var slots = semaphore.NewWeighted(allSlots)
+
+const allSlots = math.MaxInt32
+
+// ErrGuardStopped means that the stop came before the transaction could begin.
+var ErrGuardStopped = errors.New("stopped while waiting for an isolated message")
+
+// CrashGuardConfig configures a CrashGuard.
+type CrashGuardConfig struct {
+	Env
+	Store driver.CrashCounter
+	// MaxCrashes, Workers and BatchSize are the consumer's settings.
+	MaxCrashes, Workers, BatchSize int
+}
+
+// CrashGuard guards the transactions of one Run. Start and Close may be called on a nil CrashGuard.
+// Suspects, RunShared and RunSuspect may be called concurrently.
+type CrashGuard struct {
+	cfg  CrashGuardConfig
+	self driver.RunRecord
+
+	mu        sync.Mutex
+	dead      map[string]time.Time // Runs that crashed, and when we noticed
+	revived   map[string]bool      // Runs that seemed dead but are alive
+	lastCrash time.Time            // when we noticed it; zero: none
+	marked    map[string]int       // suspects marked since then, by source partition
+
+	// Only the heartbeat uses these.
+	registered bool      // a heartbeat has succeeded
+	failing    bool      // the log says that heartbeats fail
+	trustAfter time.Time // before then, the age of other heartbeats means nothing
+}
+
+// NewCrashGuard returns a CrashGuard. Call Start, then Heartbeat, and Close at the end.
+func NewCrashGuard(cfg CrashGuardConfig) *CrashGuard {
+	host, _ := os.Hostname() // Without it, only missing heartbeats show a crash.
+	g := &CrashGuard{
+		cfg: cfg, dead: map[string]time.Time{}, revived: map[string]bool{}, marked: map[string]int{},
+		self: driver.RunRecord{ID: strconv.Itoa(os.Getpid()) + "-" + rand.Text(), Worker: cfg.Worker, Host: host},
+	}
+	ownRuns.Store(g.self.ID, nil)
+	return g
+}
+
+// GuardedMessage is the guard's view of a message.
+type GuardedMessage struct {
+	Claim *driver.Claim
+	// Deliveries is the broker's count, from 1; 0 if it does not count.
+	Deliveries int
+	// InLog says that the message has a position, so that its partition is redelivered in order.
+	InLog bool
+	// Created is the message's time, or zero.
+	Created time.Time
+	// Marks belongs to the guard. The caller keeps it with the message, starting from zero.
+	Marks *CrashMarks
+}
+
+// CrashMarks is what this process knows about the marks of a message.
+type CrashMarks struct {
+	marked bool
+	stale  [markIsolated + 1]int // by kind: marks that we failed to remove, which prove no crash
+}
+
+type markKind int
+
+const (
+	markRunning markKind = iota
+	markIsolated
+)
+
+// of returns the claim under which marks of this kind are counted. Stores count by key and
+// fingerprint.
+func (kind markKind) of(c driver.Claim) driver.Claim {
+	if kind == markRunning {
+		c.Fingerprint = append([]byte("running:"), c.Fingerprint...)
+	}
+	return c
+}
+
+// Suspects reports whether the message may have been running at a crash.
+func (g *CrashGuard) Suspects(m GuardedMessage) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case m.Marks.marked:
+		return true
+	case g.lastCrash.IsZero(), m.Deliveries == 1, time.Since(g.lastCrash) > suspectFor:
+		return false
+	case m.Claim.Parked.ID != 0, m.Deliveries > 1:
+		return true
+	case !m.InLog && !g.isAfterCrash(m.Created):
+		return true // It comes back when its ack deadline has passed, after any number of other messages.
+	}
+	// The broker does not count deliveries. What was running is among the first unhandled
+	// messages of its partition. Look further while crashes repeat.
+	limit := 2 * g.cfg.Workers
+	if len(g.dead) > 1 {
+		limit *= len(g.dead) * g.cfg.BatchSize
+	}
+	return g.marked[m.Claim.Source] < limit
+}
+
+// isAfterCrash reports whether a message is too new to have caused the last crash. If its clock is ahead, that is
+// wrong only until a later crash. The caller holds g.mu.
+func (g *CrashGuard) isAfterCrash(created time.Time) bool {
+	const maxClockSkew = time.Minute
+	return created.After(g.lastCrash) && time.Until(created) < maxClockSkew
+}
+
+// RunShared calls run once no message is isolated. It returns ErrStopped if stop ends first.
+func (g *CrashGuard) RunShared(stop context.Context, run func() error) error {
+	return withSlots(stop, 1, run)
+}
+
+func withSlots(stop context.Context, n int64, run func() error) error {
+	if !slots.TryAcquire(n) && slots.Acquire(stop, n) != nil {
+		return ErrGuardStopped
+	}
+	defer slots.Release(n)
+	return run()
+}
+
+// Suspect is a suspect and its transaction.
+type Suspect struct {
+	GuardedMessage
+	// Log names the message.
+	Log *slog.Logger
+	// Run runs the transaction. If crashed is not nil, it must park the message as a dead letter
+	// with that error, and not run the handler.
+	Run func(crashed error) error
+	// Finished reports, after a successful Run, whether the message will not run again.
+	Finished func() bool
+}
+
+// RunSuspect calls s.Run under marks, and alone if the message has crashed the process before. It
+// returns ErrStopped if stop ends first, or the store's error if it cannot commit a mark.
+func (g *CrashGuard) RunSuspect(ctx, stop context.Context, s Suspect) error {
+	return g.underMark(ctx, s, markRunning, func(crashes int) error {
+		if crashes <= 0 {
+			return withSlots(stop, 1, func() error { return s.Run(nil) })
+		}
+		return withSlots(stop, allSlots, func() error { return g.runIsolated(ctx, s) })
+	})
+}
+
+func (g *CrashGuard) runIsolated(ctx context.Context, s Suspect) error {
+	s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the process crashed repeatedly with this message in progress: it runs alone")
+	return g.underMark(ctx, s, markIsolated, func(crashes int) error {
+		if crashes >= g.cfg.MaxCrashes {
+			return s.Run(fmt.Errorf("inbox: the process died while it ran this message alone, %d times", crashes))
+		}
+		return s.Run(nil)
+	})
+}
+
+// underMark commits a mark, calls run with the number of marks that crashes have left, and removes
+// the mark; all of them if the message is finished.
+func (g *CrashGuard) underMark(ctx context.Context, s Suspect, kind markKind, run func(crashes int) error) error {
+	count, err := g.mark(ctx, s, kind)
+	if err != nil {
+		return err
+	}
+	if count == 0 {
+		return run(0)
+	}
+	err = run(count - 1 - s.Marks.stale[kind])
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)
+	defer cancel()
+	if err := g.cfg.Store.UnmarkStart(ctx, kind.of(*s.Claim), err == nil && s.Finished()); err != nil {
+		s.Marks.stale[kind]++
+		s.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: the mark of a message could not be removed", slog.Any("error", err))
+	}
+	return err
+}
+
+// mark commits a mark and returns how many the message has; 0 if it runs without one.
+func (g *CrashGuard) mark(ctx context.Context, s Suspect, kind markKind) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, StatementTimeout)
+	defer cancel()
+	count, err := g.cfg.Store.MarkStart(ctx, kind.of(*s.Claim))
+	switch {
+	case err == nil && count > 0 && !s.Marks.marked:
+		s.Marks.marked = true
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.marked[s.Claim.Source]++
+	case err == nil:
+	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
+		return 0, fmt.Errorf("%w: %w", ctx.Err(), err)
+	case ctx.Err() != nil, errors.Is(err, driver.ErrInFlight), g.cfg.DB.Classify(err) != driver.ClassMessage:
+		return 0, err
+	default:
+		s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the start of a message could not be marked", slog.Any("error", err))
+		return 0, nil
+	}
+	return count, nil
+}

@@ -1,0 +1,142 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	heartbeatInterval = 10 * time.Second
+	heartbeatTimeout  = 5 * time.Second
+	// deadAfter is how long a Run may go without a heartbeat before it counts as crashed.
+	deadAfter = 3 * heartbeatInterval
+)
+
+// ownRuns holds the ids of this process's Runs.
+var ownRuns sync.Map
+
+// Start records the first heartbeat and looks for crashed Runs. Call it before receiving messages.
+func (g *CrashGuard) Start(ctx context.Context) {
+	if g != nil {
+		g.beat(ctx)
+	}
+}
+
+// Heartbeat records that this Run is alive, until ctx is canceled.
+func (g *CrashGuard) Heartbeat(ctx context.Context) {
+	for retry.Sleep(ctx, heartbeatInterval) {
+		g.beat(ctx)
+	}
+}
+
+// Close records that this Run has stopped cleanly, even if ctx is canceled.
+func (g *CrashGuard) Close(ctx context.Context) {
+	if g == nil {
+		return
+	}
+	defer ownRuns.Delete(g.self.ID)
+	if !g.registered || g.cfg.DatabaseIsDown() {
+		return // An unavailable database must not delay the stop.
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)
+	defer cancel()
+	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, g.self.ID); err != nil {
+		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the stop could not be recorded: the next run will treat it as a crash", slog.Any("error", err))
+	}
+}
+
+// beat records one heartbeat and checks those of the other Runs.
+func (g *CrashGuard) beat(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	defer cancel()
+	runs, err := g.cfg.Store.Beat(ctx, g.cfg.Consumer, g.self)
+	if err != nil {
+		// The loop itself logs an outage.
+		if ctx.Err() == nil && g.cfg.DB.Classify(err) == driver.ClassMessage && !g.failing {
+			g.failing = true
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the heartbeat failed: a message that crashes the process may go undetected", slog.Any("error", err))
+		}
+		return
+	}
+	// If our own heartbeat was late, the database was probably down: do not declare other Runs
+	// dead yet.
+	onTime := func(run driver.RunRecord) bool { return run.ID == g.self.ID && run.Age <= 2*heartbeatInterval }
+	if g.registered && !slices.ContainsFunc(runs, onTime) {
+		g.trustAfter = time.Now().Add(deadAfter)
+	}
+	g.registered = true
+	g.failing = false
+	if obsolete := g.findCrashed(ctx, runs); len(obsolete) > 0 {
+		if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, obsolete...); err != nil {
+			g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: the records of crashed runs could not be deleted", slog.Any("error", err))
+		}
+	}
+}
+
+// findCrashed updates g.dead. It returns the Runs that crashed so long ago that every other Run has
+// noticed.
+func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (obsolete []string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	for _, run := range runs {
+		noticed, known := g.dead[run.ID]
+		switch {
+		case run.ID == g.self.ID:
+		case known && run.Age+heartbeatInterval/2 < now.Sub(noticed):
+			// It has sent a heartbeat since: it was suspended, or another host has our name.
+			delete(g.dead, run.ID)
+			g.revived[run.ID] = true
+			if len(g.dead) == 0 {
+				g.lastCrash = time.Time{}
+			}
+		case known:
+			if run.Age > 2*deadAfter && now.Sub(noticed) > 2*deadAfter {
+				obsolete = append(obsolete, run.ID)
+			}
+		case run.Age > deadAfter && !now.Before(g.trustAfter), g.processIsGone(run):
+			g.dead[run.ID] = now
+			g.lastCrash = now
+			clear(g.marked)
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: an earlier run crashed: the messages that it may have been running are watched for another crash",
+				slog.String("run", run.ID), slog.String("worker", run.Worker), slog.Duration("last_sign_of_life", run.Age))
+		}
+	}
+	// Forget the Runs whose rows are gone, so that only recent crashes count.
+	maps.DeleteFunc(g.dead, func(id string, _ time.Time) bool {
+		return !slices.ContainsFunc(runs, func(run driver.RunRecord) bool { return run.ID == id })
+	})
+	return obsolete
+}
+
+// processIsGone reports whether run was on this host and its process has ended. The caller holds g.mu.
+func (g *CrashGuard) processIsGone(run driver.RunRecord) bool {
+	text, _, ok := strings.Cut(run.ID, "-")
+	pid, err := strconv.Atoi(text)
+	if !ok || err != nil || pid <= 0 || run.Host == "" || run.Host != g.self.Host || g.revived[run.ID] {
+		return false
+	}
+	if pid == os.Getpid() {
+		// A restarted container often has the same host name and process id.
+		_, ours := ownRuns.Load(run.ID)
+		return !ours
+	}
+	process, err := os.FindProcess(pid)
+	if err != nil {
+		return true
+	}
+	defer func() { _ = process.Release() }()
+	return errors.Is(process.Signal(syscall.Signal(0)), os.ErrProcessDone)
+}

@@ -1,0 +1,93 @@
+package job
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+// The purgers delete expired keys and old dead letters in the background. The store decides
+// which rows to delete; they decide when.
+
+const (
+	// busyFactor times Keys.Every is the wait while another process is purging.
+	busyFactor = 3
+	// Keys.Every divided by idleDivisor is the minimum wait when nothing is left, so that keys that
+	// expire one by one are deleted together.
+	idleDivisor = 10
+)
+
+// KeyPurger deletes the expired keys of all consumers.
+type KeyPurger struct {
+	Env
+	Store driver.Purger
+
+	// Every, Limit, Grace and MinPause are the settings of inbox.Purge.
+	Every    time.Duration
+	Limit    int
+	Grace    time.Duration
+	MinPause time.Duration
+
+	// OnStep is called after each step that changed something or failed.
+	OnStep func(step driver.PurgeStep, took time.Duration, err error)
+	// OnBacklog is called after every step, with whether it failed or left work to this process.
+	OnBacklog func(behind bool)
+}
+
+// Run purges until ctx is canceled. A failure does not pause the loop, whose own claims notice an outage.
+//
+//nolint:gosec // G404: the random numbers are no secrets.
+func (k KeyPurger) Run(ctx context.Context) {
+	// Several Runs of one process need different names.
+	request := driver.PurgeRequest{Limit: k.Limit, Grace: k.Grace, Worker: k.Worker + "#" + strconv.FormatUint(uint64(rand.Uint32()), 16)}
+	failures := FailureLog{Failed: "inbox: expired keys cannot be purged", Recovered: "inbox: expired keys are purged again"}
+	deleted := 0
+	var round driver.PurgeRound
+	for delay := rand.N(k.Every); retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
+		start := time.Now()
+		step, err := round.Step(ctx, k.Store, request, StatementTimeout)
+		took := time.Since(start)
+		if err != nil && ctx.Err() != nil {
+			return
+		}
+		if step.Marked+step.Deleted > 0 || err != nil {
+			k.OnStep(step, took, err)
+		}
+		k.OnBacklog(err != nil || k.leavesBacklog(step))
+		failures.Note(ctx, k.Env, err)
+		deleted += step.Deleted
+		if deleted > 0 && err == nil && (step.Busy || !step.Left) {
+			k.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: expired keys purged", slog.Int("keys", deleted))
+			deleted = 0
+		}
+		delay = k.delayAfter(step, took, err)
+	}
+}
+
+// leavesBacklog reports whether this process has yet to catch up. Left alone does not say that: it stays true while
+// keys keep expiring.
+func (k KeyPurger) leavesBacklog(step driver.PurgeStep) bool {
+	recordedTheNewest := step.Marked > 0 && step.Marked < k.Limit
+	return step.Left && !step.Busy && !recordedTheNewest
+}
+
+// delayAfter returns the time until the next step. While work is left it is at least as long as the
+// last step, so that the purge uses at most half of one connection's time.
+func (k KeyPurger) delayAfter(step driver.PurgeStep, took time.Duration, err error) time.Duration {
+	switch {
+	case err != nil:
+		return retry.HalfJitter(max(k.Every, took))
+	case step.Busy:
+		return busyFactor * retry.HalfJitter(k.Every)
+	case step.Left:
+		return max(k.MinPause, took)
+	case step.Wait < 0:
+		return retry.HalfJitter(k.Every)
+	}
+	return retry.HalfJitter(max(k.Every/idleDivisor, took, min(step.Wait, k.Every)))
+}

@@ -1,0 +1,220 @@
+package job
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+// This file counts duplicates in memory and saves them periodically, so that handling a
+// duplicate writes nothing.
+//
+// Rewinding a topic gives millions of duplicates, each with another key. The log saves them as
+// ranges of positions. That is correct because one assignment of a partition delivers it in order
+// and without gaps: a key between two duplicates either came again too, or was first handled during
+// this assignment, which its later ProcessedAt shows. A count can be off by one if the broker
+// deletes records during the rewind, or a process claims a key after it has lost the partition.
+
+const (
+	// maxRanges and maxKeys limit the memory between two reports. Further duplicates are only
+	// counted, which makes every key's count a lower bound.
+	maxRanges   = 1000
+	maxKeys     = 1000
+	saveTimeout = 5 * time.Second
+)
+
+// ReplayLogConfig configures a ReplayLog.
+type ReplayLogConfig struct {
+	Env
+	Store driver.ReplayRecorder
+	// Interval is the time between two reports, and Retention how long the consumer keeps keys.
+	Interval, Retention time.Duration
+}
+
+// ReplayLog records the duplicates of one Run. Add and Save do nothing on a nil ReplayLog.
+type ReplayLog struct {
+	cfg ReplayLogConfig
+
+	mu     sync.Mutex
+	ranges map[assignment]*replayRange // the zero assignment has the duplicates that are only counted
+	keys   map[driver.Key]*keyReplays
+
+	failing bool // the log says that saving fails; only Save uses it
+}
+
+// assignment is a source partition for as long as this process has it.
+type assignment struct {
+	source string
+	lost   <-chan struct{}
+}
+
+func (a assignment) isLost() bool { return primitives.IsClosed(a.lost) }
+
+type replayRange struct {
+	driver.Reread
+	last    time.Time
+	changed bool // since the last report
+	closed  bool // further duplicates start a new range
+}
+
+type keyReplays struct {
+	driver.KeyReplays
+	last time.Time
+}
+
+// NewReplayLog returns a ReplayLog. Call Run, and Save when the loop has stopped.
+func NewReplayLog(cfg ReplayLogConfig) *ReplayLog {
+	return &ReplayLog{cfg: cfg, ranges: map[assignment]*replayRange{}, keys: map[driver.Key]*keyReplays{}}
+}
+
+// Add records a duplicate of key. first is the key's row, if known. retried says that this delivery
+// may have committed that row itself, without learning of it. Add may be called concurrently.
+func (l *ReplayLog) Add(key driver.Key, d *broker.Delivery, first *driver.Record, retried bool) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch m := d.Message; {
+	case first == nil || !m.Position.Known || m.Position != first.Position || m.Source != first.Source || m.Source == "":
+		l.addToKey(key, m)
+	case !retried:
+		l.addToRange(assignment{m.Source, d.Context().Done()}, m.Position.Offset, first.ProcessedAt)
+	}
+}
+
+func (l *ReplayLog) addToRange(a assignment, offset int64, handled time.Time) {
+	r := l.ranges[a]
+	switch {
+	case r != nil && r.closed && offset >= r.First && offset <= r.Last && !handled.After(r.HandledTo):
+		return // A slow message, which the range already covers.
+	case r == nil && len(l.ranges) >= maxRanges:
+		l.countOnly(1)
+		return
+	case r == nil || r.closed:
+		r = l.newRange(a)
+		r.First = offset
+		r.Last = offset
+	}
+	r.First = min(r.First, offset)
+	r.Last = max(r.Last, offset)
+	if handled.After(r.HandledTo) {
+		r.HandledTo = handled
+	}
+	r.Count++
+	r.last = time.Now()
+	r.changed = true
+}
+
+func (l *ReplayLog) addToKey(key driver.Key, m *broker.Message) {
+	k := l.keys[key]
+	if k == nil {
+		if len(l.keys) >= maxKeys {
+			l.countOnly(1)
+			return
+		}
+		k = &keyReplays{KeyReplays: driver.KeyReplays{Tenant: key.Tenant, MessageKey: key.MessageKey}}
+		l.keys[key] = k
+	}
+	k.Count++
+	k.Source = m.Source
+	k.Position = m.Position
+	k.last = time.Now()
+}
+
+func (l *ReplayLog) countOnly(n int64) {
+	r := l.ranges[assignment{}]
+	if r == nil || r.closed {
+		r = l.newRange(assignment{})
+	}
+	r.Count += n
+	r.last = time.Now()
+	r.changed = true
+}
+
+func (l *ReplayLog) newRange(a assignment) *replayRange {
+	r := &replayRange{Reread: driver.Reread{ID: rand.Int64(), Source: a.source}} //nolint:gosec // G404: no secret.
+	l.ranges[a] = r
+	return r
+}
+
+// Run saves periodically until ctx is canceled.
+func (l *ReplayLog) Run(ctx context.Context) {
+	for retry.Sleep(ctx, l.cfg.Interval) {
+		l.Save(ctx)
+	}
+}
+
+// Save saves the new duplicates, even if ctx is canceled. It does nothing during an outage, so that
+// it does not delay a stop. It must not be called while Run runs.
+func (l *ReplayLog) Save(ctx context.Context) {
+	if l == nil || l.cfg.DatabaseIsDown() {
+		return
+	}
+	report := l.takeReport()
+	if len(report.Rereads)+len(report.Keys) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+	defer cancel()
+	err := l.cfg.Store.SaveReplays(ctx, report)
+	switch {
+	case err == nil && l.failing:
+		l.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: replays are recorded again")
+	case err != nil && !l.failing:
+		l.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: replays cannot be recorded: replay counts will be too low", slog.Any("error", err))
+	}
+	l.failing = err != nil
+	if l.failing {
+		l.restore(report)
+	}
+}
+
+func (l *ReplayLog) takeReport() driver.ReplayReport {
+	report := driver.ReplayReport{Consumer: l.cfg.Consumer, Retention: l.cfg.Retention}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for a, r := range l.ranges {
+		switch {
+		case r.changed:
+			r.changed = false
+			r.Ago = time.Since(r.last)
+			report.Rereads = append(report.Rereads, r.Reread)
+		case a.isLost():
+			delete(l.ranges, a)
+		default:
+			r.closed = true // Nothing is known about the positions up to the next duplicate.
+		}
+	}
+	for _, k := range l.keys {
+		k.Ago = time.Since(k.last)
+		report.Keys = append(report.Keys, k.KeyReplays)
+	}
+	clear(l.keys)
+	return report
+}
+
+// restore re-queues a report that may not have been saved. Saving a range twice is harmless. Saving
+// a key's count twice would double it, so these duplicates are only added to the total, without
+// their keys.
+func (l *ReplayLog) restore(report driver.ReplayReport) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reported := map[int64]bool{}
+	for _, r := range report.Rereads {
+		reported[r.ID] = true
+	}
+	for _, r := range l.ranges {
+		r.changed = r.changed || reported[r.ID]
+	}
+	for _, k := range report.Keys {
+		l.countOnly(k.Count)
+	}
+}

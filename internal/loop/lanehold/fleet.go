@@ -1,0 +1,87 @@
+package lanehold
+
+import (
+	"context"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/process"
+)
+
+// fleet has the reports of the instances that may be running a handler. That of a release before 0.6.0 is zero.
+type fleet []intake.Report
+
+func readFleet(ctx context.Context, store Store, consumer string, now time.Time) (fleet, error) {
+	instances, err := store.Instances(ctx, consumer)
+	return runningFleet(instances, now), err
+}
+
+func runningFleet(instances []driver.Instance, now time.Time) (f fleet) {
+	for n := range instances {
+		i := &instances[n]
+		report, _ := intake.Decode(i.Intake)
+		// A frozen process, or one that is cut off, keeps its transactions until they time out.
+		hasTimedOut := now.Sub(i.Beat) > driver.InstanceTimeout+report.Longest
+		if !i.Stopped && !hasTimedOut && !process.HasEnded(report.Process) {
+			f = append(f, report)
+		}
+	}
+	return f
+}
+
+// assumedLongest is a little more than the Longest of an instance with the default settings.
+const assumedLongest = time.Minute
+
+// expectedFleet stands for the instances that may start while none runs: one like each that has ended, and one with the defaults.
+func expectedFleet(ended []driver.Instance) fleet {
+	f := fleet{{Longest: assumedLongest}}
+	for n := range ended {
+		report, _ := intake.Decode(ended[n].Intake)
+		f = append(f, report)
+	}
+	return f
+}
+
+// longest returns how long a handler's transaction can last.
+func (f fleet) longest() (d time.Duration) {
+	for i := range f {
+		d = max(d, f[i].Longest)
+	}
+	return d
+}
+
+// Plan says how to retry a consumer's dead letters that have a lane.
+type Plan struct {
+	// Hold is the length of their hold; zero if they get none.
+	Hold time.Duration
+	// Unprotected: they get no hold although they may need one, because no instance reports how long its handlers can run.
+	Unprotected bool
+}
+
+// PlanRetry returns the errors of Store.Instances. singleWriter is that of driver.SingleWriter.
+//
+// It plans a hold even if no instance runs, because one may start a handler before the retry commits. The first release after
+// the commit then finds either that instance, or none, and in that case ends the hold at once.
+func PlanRetry(ctx context.Context, store Store, consumer string, singleWriter bool) (Plan, error) {
+	now, err := store.Now(ctx)
+	if err != nil {
+		return Plan{}, err
+	}
+	instances, err := store.Instances(ctx, consumer)
+	if err != nil {
+		return Plan{}, err
+	}
+	f := runningFleet(instances, now)
+	if len(f) == 0 {
+		f = expectedFleet(instances)
+	}
+	for i := range f {
+		runsBesideRetry := !singleWriter || f[i].Leases
+		keepsLanesOpen := !f[i].Unordered && !f[i].DeadBlocks
+		if runsBesideRetry && keepsLanesOpen {
+			return Plan{Hold: f.longest(), Unprotected: f.longest() == 0}, nil
+		}
+	}
+	return Plan{}, nil
+}

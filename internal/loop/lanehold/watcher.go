@@ -1,0 +1,77 @@
+package lanehold
+
+import (
+	"context"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/retry"
+)
+
+const (
+	// idleInterval is the time between two searches for held rows.
+	idleInterval = time.Second
+	// While rows are held, the rounds follow at heldInterval. For busyTime after a new row they follow at
+	// busyInterval, because a replay stores its next rows only when the last ones have run.
+	heldInterval = 250 * time.Millisecond
+	busyInterval = 50 * time.Millisecond
+	busyTime     = 2 * time.Second
+	// perInstance slows the rounds of a large fleet, since each round reads the reports of all.
+	perInstance = 10 * time.Millisecond
+
+	// patience leaves a working instance the time to find a row and to report.
+	patience = 2 * idleInterval
+)
+
+// Watcher is a Run's part: it looks for held rows between its heartbeats. It must not be used concurrently.
+type Watcher struct {
+	env       job.Env
+	releaser  Releaser
+	onRelease func()
+	lastNew   time.Time
+	instances int
+	failures  job.FailureLog
+	pacer     retry.PollPacer
+}
+
+// NewWatcher returns a Watcher. report is Releaser.Report. onRelease is called when rows have become due.
+func NewWatcher(env job.Env, store Store, report func(ctx context.Context, now time.Time) error, onRelease func()) *Watcher {
+	return &Watcher{
+		env: env, onRelease: onRelease,
+		releaser: Releaser{Store: store, Consumer: env.Consumer, Patience: patience, Report: report},
+		failures: job.FailureLog{Failed: "inbox: releasing retried messages failed", Recovered: "inbox: releasing retried messages works again"},
+	}
+}
+
+// Step makes one round, and returns the time until the next.
+func (w *Watcher) Step(ctx context.Context) time.Duration {
+	if w.env.DatabaseIsDown() {
+		return idleInterval
+	}
+	callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
+	defer cancel()
+	round, err := w.releaser.Release(w.pacer.Measure(callCtx))
+	if err != nil {
+		if len(w.releaser.seen) > 0 { // Otherwise no row is known to wait, and the poller reports the database's trouble.
+			w.failures.Note(ctx, w.env, err)
+		}
+		return idleInterval
+	}
+	w.failures.Note(ctx, w.env, nil)
+	if round.Gone {
+		w.onRelease()
+	}
+	if round.New {
+		w.lastNew = time.Now()
+		w.instances = round.Instances
+	}
+	interval := idleInterval
+	switch {
+	case time.Since(w.lastNew) < busyTime:
+		interval = busyInterval
+	case len(round.Held) > 0:
+		interval = heldInterval
+	}
+	interval = min(max(interval, time.Duration(w.instances)*perInstance), idleInterval)
+	return max(interval, w.pacer.Rest(ctx))
+}

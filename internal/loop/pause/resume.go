@@ -1,0 +1,71 @@
+package pause
+
+import (
+	"context"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// To end the pauses that processes have begun themselves, an operator stores a resume request: a short-lived row
+// among the processes' pause reports. Deleting the reports would not do, because a process could not tell that from
+// their expiry. Earlier releases' processes ignore the row. Its worker and reason are a stored format.
+const (
+	resumeWorker                      = "(all)"
+	resumeReason   driver.PauseReason = "resuming"
+	resumeLifetime                    = 5 * syncInterval
+)
+
+// IsResumeRequest reports whether a stored row is such a request, and not a pause.
+func IsResumeRequest(p driver.Pause) bool { return p.Reason == resumeReason }
+
+// findResumeRequest returns the consumer's request among the stored rows, or the zero value.
+func findResumeRequest(all []driver.Pause, consumer string) driver.Pause {
+	for _, p := range all {
+		if p.Consumer == consumer && IsResumeRequest(p) {
+			return p
+		}
+	}
+	return driver.Pause{}
+}
+
+// RequestResume asks the processes of a consumer to end their own pauses. It reports false, and does nothing, if
+// they have reported none that is newer than a pending request.
+func RequestResume(ctx context.Context, store driver.Pauser, consumer string) (bool, error) {
+	all, err := store.Pauses(ctx, true)
+	if err != nil {
+		return false, err
+	}
+	request := driver.Pause{Consumer: consumer, Worker: resumeWorker, Reason: resumeReason}
+	pending := findResumeRequest(all, consumer)
+	for _, p := range all {
+		isNewReport := p.Consumer == consumer && p.Worker != "" && p.Since.After(pending.Since)
+		if isNewReport && request.Note != string(driver.PauseBreaker) {
+			request.Note = string(p.Reason) // The operator overrules the breaker only if one is open.
+		}
+	}
+	if request.Note == "" {
+		return false, nil
+	}
+	if _, err := store.EndPause(ctx, request); err != nil { // So that this request gets a Since of its own.
+		return false, err
+	}
+	_, err = store.SavePause(ctx, request, resumeLifetime)
+	return err == nil, err
+}
+
+// obeyResume applies a new request among the stored rows. The caller holds the lock of g.store.
+func (g *Gate) obeyResume(all []driver.Pause) {
+	request := findResumeRequest(all, g.cfg.Consumer)
+	if !IsResumeRequest(request) || request.Since.Equal(g.store.resumed) {
+		return
+	}
+	g.store.resumed = request.Since
+	if request.Note == string(driver.PauseBreaker) {
+		g.mu.Lock()
+		g.breaker.closedUntil = time.Now().Add(overruledFor)
+		g.breaker.reset()
+		g.mu.Unlock()
+	}
+	g.endOutage("inbox: an operator has ended the pause; the consumer resumes", (*outage).isActive)
+}

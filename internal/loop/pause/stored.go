@@ -1,0 +1,196 @@
+package pause
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+const (
+	// syncInterval is how often a process reads the stored pauses.
+	syncInterval = 2 * time.Second
+	// outdatedAfter is how long the last read counts while no further one succeeds.
+	outdatedAfter = 2 * syncInterval
+	// minSyncInterval is the time between two reads that failures have asked for.
+	minSyncInterval = 200 * time.Millisecond
+	// syncTimeout limits a read in the background. A request waits only for syncInterval.
+	syncTimeout = 10 * time.Second
+	// A process renews the report of its own pause, which expires if the process dies.
+	reportInterval = 10 * time.Second
+	reportLifetime = 3 * reportInterval
+)
+
+// storeSync is the state of the exchange with the store.
+type storeSync struct {
+	watchers   atomic.Int32
+	refused    atomic.Bool
+	failed     chan struct{}             // wakes Watch
+	readAt     atomic.Pointer[time.Time] // of the last response; nil before the first
+	unanswered atomic.Bool               // the last read got no response
+	gaveUp     atomic.Bool               // see ReadIfOutdated
+	// lock guards the other fields. A context can end the wait for it.
+	lock     chan struct{}
+	known    bool // the database has responded to a read
+	nextRead time.Time
+	resumed  time.Time // the Since of the last request to resume
+	reported time.Time // zero if the store has no report of this process
+}
+
+// Watch keeps the gate and the store in step until ctx is canceled.
+func (g *Gate) Watch(ctx context.Context) {
+	g.store.watchers.Add(1)
+	defer g.store.watchers.Add(-1)
+	for retry.Sleep(ctx, minSyncInterval) && retry.SleepOrWake(ctx, syncInterval-minSyncInterval, g.store.failed) && g.Wait(ctx, Job) {
+		_ = g.sync(ctx, syncTimeout, true) // The loop itself reports an outage.
+	}
+}
+
+// isOutdated reports whether an operator may have paused the consumer while this process could not read the pauses.
+func (s *storeSync) isOutdated() bool {
+	readAt := s.readAt.Load()
+	if readAt == nil || s.refused.Load() || s.gaveUp.Load() {
+		return false
+	}
+	missesReads := s.unanswered.Load() || s.watchers.Load() > 0 // Without Watch, each request has called Refresh.
+	return missesReads && time.Since(*readAt) > outdatedAfter
+}
+
+// ReadIfOutdated reads the stored pauses if Start has denied a handler for lack of them. The caller has released its connection.
+//
+// The database has just answered a claim. If the read fails all the same, as on a locked table, the last known state
+// counts until a read succeeds or the next outage begins. So the table of pauses cannot stop a consumer.
+func (g *Gate) ReadIfOutdated(ctx context.Context) {
+	const tries = 3 // The pool may still have broken connections.
+	limited, cancel := context.WithTimeout(ctx, syncInterval)
+	defer cancel()
+	for try := 0; try < tries && g.store.isOutdated(); try++ {
+		_ = g.sync(limited, syncInterval, true)
+	}
+	if ctx.Err() == nil && g.store.isOutdated() {
+		g.store.gaveUp.Store(true)
+	}
+}
+
+// Unreadable reports whether the database rejects reads of the stored pauses.
+func (g *Gate) Unreadable() bool { return g.store.refused.Load() }
+
+// syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.
+func (g *Gate) syncSoon() { primitives.Notify(g.store.failed) }
+
+// Refresh reads the stored pause, unless that is recent or Watch runs. It returns an error only if the pause
+// has never been read. Otherwise the last known state stays.
+func (g *Gate) Refresh(ctx context.Context) error {
+	if g.store.watchers.Load() > 0 {
+		return nil
+	}
+	return g.sync(ctx, syncInterval, false)
+}
+
+func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent bool) error {
+	if g.Paused() {
+		g.endIdleOutage()
+	}
+	if g.cfg.Store == nil {
+		return nil
+	}
+	s := &g.store
+	select {
+	case s.lock <- struct{}{}:
+		defer func() { <-s.lock }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if s.known && time.Now().Before(s.nextRead) && (!evenIfRecent || s.refused.Load()) {
+		return nil
+	}
+	if !s.known {
+		timeout = syncTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	mayReplaceOpenBreaker := !s.known && g.cfg.Breaker
+	all, err := g.cfg.Store.Pauses(ctx, mayReplaceOpenBreaker || g.hasFailures())
+	interval := syncInterval
+	switch {
+	case err == nil:
+		s.refused.Store(false)
+		g.setOperator(all)
+		g.obeyResume(all)
+		g.followBreakers(all)
+		g.report(ctx)
+	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
+		g.setOperator(nil)
+	case ctx.Err() == nil && g.cfg.Classify(err) == driver.ClassMessage:
+		if !s.refused.Swap(true) {
+			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
+		}
+		if sqlstate.IsDenied(err) {
+			interval = sqlstate.DeniedDelay
+		}
+	case !s.known:
+		return err
+	default:
+		s.unanswered.Store(true)
+		s.nextRead = time.Now().Add(interval)
+		return nil
+	}
+	s.readAt.Store(new(time.Now()))
+	s.unanswered.Store(false)
+	s.gaveUp.Store(false)
+	s.known = true
+	s.nextRead = time.Now().Add(interval)
+	return nil
+}
+
+// setOperator applies the consumer's pause among all stored ones.
+func (g *Gate) setOperator(all []driver.Pause) {
+	var now *driver.Pause
+	for i := range all {
+		if all[i].Consumer == g.cfg.Consumer && all[i].Worker == "" {
+			now = &all[i]
+		}
+	}
+	g.mu.Lock()
+	before := g.operator
+	g.operator = now
+	if (before == nil) != (now == nil) {
+		g.update(now != nil)
+	}
+	g.mu.Unlock()
+	switch {
+	case before == nil && now != nil:
+		g.cfg.Log.Warn("inbox: an operator has paused the consumer", slog.String("note", now.Note))
+	case before != nil && now == nil:
+		g.cfg.Log.Info("inbox: the operator's pause has ended")
+	}
+}
+
+// report stores or removes this process's own pause, for `ackafter stats`. It stores no error, which may hold
+// personal data. The caller holds the lock of g.store.
+func (g *Gate) report(ctx context.Context) {
+	g.mu.Lock()
+	own := driver.Pause{Consumer: g.cfg.Consumer, Worker: g.cfg.Worker}
+	if g.outage.isReported() {
+		own.Reason = g.outage.reason
+	}
+	g.mu.Unlock()
+	var err error
+	switch s := &g.store; {
+	case own.Reason != "" && time.Since(s.reported) >= reportInterval:
+		s.reported = time.Now()
+		_, err = g.cfg.Store.SavePause(ctx, own, reportLifetime)
+	case own.Reason == "" && !s.reported.IsZero():
+		s.reported = time.Time{}
+		_, err = g.cfg.Store.EndPause(ctx, own)
+	}
+	if err != nil {
+		g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: reporting the pause of this process failed", slog.Any("error", err))
+	}
+}

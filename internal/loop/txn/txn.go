@@ -1,0 +1,168 @@
+package txn
+
+import (
+	"bytes"
+	"context"
+	"iter"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// CommitTimeout limits the wait for the response to COMMIT. Without a response, the outcome is unknown until the next claim.
+const CommitTimeout = 30 * time.Second
+
+// Claims lists the keys that a transaction claims, each with its message. The zero value is empty.
+type Claims struct {
+	keys     []driver.Claim
+	messages []*broker.Message
+}
+
+// NewClaims returns an empty list with room for n claims.
+func NewClaims(n int) Claims {
+	return Claims{keys: make([]driver.Claim, 0, n), messages: make([]*broker.Message, 0, n)}
+}
+
+// Add appends a claim for m, and returns its index.
+func (c *Claims) Add(m *broker.Message, claim driver.Claim) int {
+	c.keys = append(c.keys, claim)
+	c.messages = append(c.messages, m)
+	return len(c.keys) - 1
+}
+
+// Keys returns the claims without their messages.
+func (c *Claims) Keys() []driver.Claim { return c.keys }
+
+// Len returns the number of claims.
+func (c *Claims) Len() int { return len(c.keys) }
+
+// Txn is an open database transaction with claimed keys. One goroutine uses it, and its Proofs, at a time.
+// The rules and errors of its methods are those of driver.Batch.
+type Txn[Tx any] struct {
+	batch     driver.Batch[Tx]
+	claims    Claims
+	committed bool
+}
+
+// Begin opens a transaction and claims the keys.
+func Begin[Tx any](ctx context.Context, store driver.Store[Tx], claims Claims, o driver.BeginOptions) (*Txn[Tx], error) {
+	batch, err := store.Begin(ctx, claims.keys, o)
+	if err != nil {
+		return nil, err
+	}
+	return &Txn[Tx]{batch: batch, claims: claims}, nil
+}
+
+// proofIf returns a Proof for m that depends on this transaction's commit, or the zero Proof.
+func (t *Txn[Tx]) proofIf(holds bool, m *broker.Message) Proof {
+	if !holds {
+		return Proof{}
+	}
+	return Proof{message: m, committed: &t.committed}
+}
+
+// Entries returns the result of each claim.
+func (t *Txn[Tx]) Entries() []driver.Entry { return t.batch.Entries() }
+
+// Start returns the transaction for one run of the handler for claim i.
+func (t *Txn[Tx]) Start(ctx context.Context, i int) (Tx, error) { return t.batch.Start(ctx, i) }
+
+// Finish ends the handler's run for claim i. If the run has succeeded, the commit keeps its writes together with the key.
+func (t *Txn[Tx]) Finish(ctx context.Context, i int, succeeded bool, result []byte) (Proof, error) {
+	err := t.batch.Finish(ctx, i, succeeded, result)
+	return t.proofIf(succeeded && err == nil, t.claims.messages[i]), err
+}
+
+// KeepKey makes the commit keep claim i, the second key of a message. A second key proves nothing.
+func (t *Txn[Tx]) KeepKey(ctx context.Context, i int, result []byte) error {
+	return t.batch.Finish(ctx, i, true, result)
+}
+
+// Park stores m as row, and releases claim i. A negative i is for a message without a claim. A discarded row has no
+// body, so it proves nothing.
+func (t *Txn[Tx]) Park(ctx context.Context, m *broker.Message, i int, row driver.Parked) (Proof, error) {
+	err := t.batch.Park(ctx, i, row)
+	keepsMessage := row.State != driver.ParkedDiscarded && hasBodyOf(row.Message, m)
+	return t.proofIf(keepsMessage && err == nil, m), err
+}
+
+// Found returns the Proof for a duplicate: claim i has found its message handled or parked. Even this Proof needs the
+// commit, which waits until a synchronous standby has the row that was found.
+func (t *Txn[Tx]) Found(i int) Proof {
+	return t.proofIf(isStored(t.Entries()[i]), t.claims.messages[i])
+}
+
+// FoundEquivalent is Found for a sender that changes an event's body between deliveries. Claim i has found its key with
+// one of the fingerprints that the same event can have.
+func (t *Txn[Tx]) FoundEquivalent(i int, fingerprints iter.Seq[[]byte]) Proof {
+	stored := t.Entries()[i].Stored
+	for fingerprint := range fingerprints {
+		if stored != nil && bytes.Equal(fingerprint, stored.Fingerprint) {
+			return t.proofIf(true, t.claims.messages[i])
+		}
+	}
+	return Proof{}
+}
+
+// Share returns the Proof for m, which has no claim because it duplicates the message of claim i. first is that message's
+// Proof, and own is the claim that m would have made.
+func (t *Txn[Tx]) Share(first Proof, i int, m *broker.Message, own *driver.Claim) Proof {
+	claimed := &t.claims.keys[i]
+	isDuplicate := own.Key == claimed.Key && bytes.Equal(own.Fingerprint, claimed.Fingerprint)
+	firstIsStored := first == t.proofIf(true, t.claims.messages[i])
+	return t.proofIf(isDuplicate && firstIsStored, m)
+}
+
+// Commit commits. The transaction's Proofs hold only if the database has confirmed that. After driver.ErrCommitUnknown
+// they never do: the messages must be claimed again, and that claim shows whether their keys were stored.
+func (t *Txn[Tx]) Commit(ctx context.Context) error {
+	commitCtx, cancel := commitContext(ctx)
+	defer cancel()
+	err := t.batch.Commit(commitCtx)
+	t.committed = err == nil
+	return err
+}
+
+// CommitAndBegin is Commit. If the store can, it also begins a transaction for the claims of next, in the same round trip.
+// following is that transaction. It is nil after an error, and if none has begun, whether or not next was called.
+func (t *Txn[Tx]) CommitAndBegin(ctx context.Context, o driver.BeginOptions, next func() Claims) (following *Txn[Tx], err error) {
+	chainer, canChain := t.batch.(driver.Chainer[Tx])
+	if !canChain {
+		return nil, t.Commit(ctx)
+	}
+	commitCtx, cancel := commitContext(ctx)
+	defer cancel()
+	following = new(Txn[Tx])
+	begun, err := chainer.CommitAndBegin(commitCtx, o, func() []driver.Claim {
+		following.claims = next()
+		return following.claims.keys
+	})
+	t.committed = err == nil
+	if begun != nil {
+		following.batch = begun(commitCtx)
+	}
+	switch {
+	case following.batch == nil:
+		return nil, err
+	case err != nil:
+		following.Abort() // Handling the failed commit may need the connection.
+		return nil, err
+	}
+	return following, nil
+}
+
+// commitContext ignores the cancellation of ctx, which would make the outcome of a COMMIT unknown for no reason.
+func commitContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), CommitTimeout)
+}
+
+// Abort rolls back. It does nothing after a commit, or if t is nil. It may be called while a handler runs.
+func (t *Txn[Tx]) Abort() {
+	if t != nil {
+		t.batch.Abort()
+	}
+}
+
+// Optional returns the store's batch, in which the consumer looks for optional interfaces such as driver.Sealer.
+func (t *Txn[Tx]) Optional() any { return t.batch }

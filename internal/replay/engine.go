@@ -1,0 +1,40 @@
+// Package replay is the engine of "ackafter replay". It takes plain requests and returns plain results, and knows no flag parser.
+// Its errors and notes name the command's flags.
+//
+// A Selection opens a source: a topic, a stream, a queue or a file. The messages that meet its conditions then go to one of
+// Engine.Plan, Engine.Copy and Engine.Deliver. Engine.Rewind moves a Kafka group instead.
+//
+// A repair has three steps, which a KeyFile ties together. Engine.PlanRepair lists the keys of a period and finds their messages.
+// UndoKeys deletes the keys. Engine.Deliver finds the messages again, and checks that each key has run. ListUndone replaces a lost file.
+//
+// Each of them may return a result together with an error. The command shows both.
+package replay
+
+import (
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/keyfunc"
+)
+
+// Engine runs the replays of one command. Its fields are the values of the flags that say how to reach the brokers.
+type Engine struct {
+	*cli.Process
+
+	Brokers, SASL       string // of Kafka
+	TLS                 bool
+	CA, Cert, Key       string // files
+	RabbitMQ            string
+	Region, SQSEndpoint string
+
+	// Framing and UnwrapSNS say how the consumer's source reads bodies. A plan or a delivery completes them from the consumer's reports.
+	Framing   string
+	UnwrapSNS bool
+}
+
+// Inbox is an open database.
+type Inbox struct {
+	Admin *inboxadmin.Admin
+	// NewPlanner returns a consumer on the store whose handler never runs.
+	NewPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (Planner, error)
+}

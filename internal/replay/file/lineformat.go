@@ -1,0 +1,168 @@
+package file
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/text/display"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
+)
+
+// This file has the line formats. Errors name fields and never quote
+// a value, as those of encoding/json may.
+
+// tableOpening matches the first line of the formats of rabbitmqadmin and aws that are not JSON.
+var tableOpening = regexp.MustCompile(`^(\+?---|[┌╭]|\|? *(routing_key|payload_bytes)\b|MESSAGES\t|(- )?Messages:)`)
+
+func checkSyntax(line []byte) error {
+	if json.Valid(line) {
+		return nil
+	}
+	switch trimmed := bytes.TrimSpace(line); {
+	case tableOpening.Match(trimmed):
+		return fmt.Errorf("starts a table or a text listing, which does not keep headers and exact bodies; dump the messages as JSON:\n  %s\n  %s", DumpRabbitMQ, DumpSQS)
+	case string(trimmed) == "[":
+		return errors.New("starts a JSON array: convert the file to one message per line with jq -c '.[]'")
+	case bytes.Contains(trimmed, []byte("}\r{")):
+		return errors.New("holds several messages separated by CR: lines must end with LF or CRLF")
+	}
+	var offset int64
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(line, new(json.RawMessage))); ok {
+		offset = syntax.Offset
+	}
+	return fmt.Errorf("is not a JSON object: syntax error near byte %d; each line must hold one whole message, as jq -c writes it", offset)
+}
+
+// parsePlain returns the message whose body is the line, which is valid JSON.
+func parsePlain(line []byte, notes *display.Notes) (*broker.Message, error) {
+	top, _ := field{raw: line}.object() // Any other JSON value has no members, and can be a body too.
+	switch {
+	case top.has("message_key") && top.has("parked_at"):
+		return nil, errors.New(`is a line of "ackafter dead export": leave out --plain-bodies`)
+	case top.has("topic") && top.has("offset") && top.has("tstype") && top.has("payload"):
+		return nil, errors.New("is an envelope of kcat -J, not a body: leave out --plain-bodies, which is for kcat without -J")
+	}
+	if format := envelopeFormat(line, top); format != "" {
+		notes.Add(fmt.Sprintf("WARNING: the file looks like output of %q, and --plain-bodies takes each whole envelope as a body. "+
+			"Leave the flag out to read the messages inside.", format))
+	}
+	return &broker.Message{Body: bytes.Clone(line)}, nil
+}
+
+// envelopeFormat names the command that seems to have written a line, or returns "".
+func envelopeFormat(line []byte, top jsonObject) string {
+	if whole := (field{raw: bytes.TrimSpace(line)}); whole.opens('[') {
+		if list, _ := whole.array(); len(list) > 0 {
+			top, _ = field{raw: list[0]}.object()
+		}
+	}
+	if top.has("content") && readContent(top.get("content"), new(broker.Message)) == nil {
+		return "ackafter dead export"
+	}
+	return string(toolOf(top))
+}
+
+// noContent explains a line without content. It suggests --plain-bodies only if the line may be a body.
+func noContent(top jsonObject) error {
+	const export = `has no content: export with "ackafter dead export --bodies"`
+	switch tool := toolOf(top); {
+	case tool != "":
+		return fmt.Errorf("is output of %q, but the file does not begin as a dump: put the dump into a file of its own", tool)
+	case top.has("message_key") && top.has("parked_at"):
+		return errors.New(export)
+	case resemblesEnvelope(top):
+		return errors.New(`has no content, and looks like an envelope of an unknown tool: see "ackafter replay --help" for the formats of files`)
+	}
+	return errors.New(export + ", or pass --plain-bodies if each line is a message's body")
+}
+
+// ParseLine returns the message of an export line; nil if it was discarded.
+func ParseLine(line []byte) (*broker.Message, error) {
+	if err := checkSyntax(line); err != nil {
+		return nil, err
+	}
+	top, err := field{raw: line}.object()
+	if err != nil {
+		return nil, err
+	}
+	var state string
+	if top.get("state").text(&state) == nil && state == string(driver.ParkedDiscarded) {
+		return nil, nil
+	}
+	if top.get("content").isNull() {
+		return nil, noContent(top)
+	}
+	for _, name := range []string{"body", "headers", "broker_key"} {
+		if top.has(name) {
+			return nil, top.get(name).errorf(`belongs inside "content"`)
+		}
+	}
+	m := &broker.Message{}
+	if err := cmp.Or(readContent(top.get("content"), m), readOrigin(top, m)); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// readOrigin reads where and when the message was first published.
+func readOrigin(top jsonObject, m *broker.Message) error {
+	var at string
+	err := cmp.Or(top.get("message_id").text(&m.ID), top.get("source").text(&m.Source), top.get("message_time").text(&at))
+	if err != nil {
+		return err
+	}
+	if f := top.get("position"); !f.isNull() {
+		m.Position.Known = true
+		if err := f.integer(&m.Position.Offset); err != nil {
+			return err
+		}
+	}
+	if f := top.get("message_time"); !f.isNull() {
+		if m.Time, err = timestamp.ParseStrict(at); err != nil {
+			return f.errorf("%v", err)
+		}
+	}
+	return nil
+}
+
+func readContent(f field, m *broker.Message) error {
+	content, err := f.object("body", "broker_key", "headers")
+	switch {
+	case err != nil && len(content.members) == 0: // Nothing in it resembles an export.
+		return fmt.Errorf("%w (pass --plain-bodies if each line is a message's body)", err)
+	case err != nil:
+		return err
+	}
+	if !content.has("body") {
+		return content.get("body").errorf(`is missing; a tombstone is written "body": null`)
+	}
+	return cmp.Or(content.get("body").bytes(&m.Body), content.get("broker_key").bytes(&m.Key), readHeaders(content.get("headers"), m))
+}
+
+func readHeaders(f field, m *broker.Message) error {
+	var list []json.RawMessage
+	if !f.isNull() && json.Unmarshal(f.raw, &list) != nil {
+		return f.errorf(`must be an array of {"name": ..., "value": ...}`)
+	}
+	for i, raw := range list {
+		header, err := field{fmt.Sprintf("%s[%d]", f.path, i), raw}.object("name", "value")
+		if err != nil {
+			return err
+		}
+		if header.get("name").isNull() {
+			return header.get("name").errorf("is missing")
+		}
+		var h broker.Header
+		if err := cmp.Or(header.get("name").text(&h.Name), header.get("value").bytes(&h.Value)); err != nil {
+			return err
+		}
+		m.Headers = append(m.Headers, h)
+	}
+	return nil
+}

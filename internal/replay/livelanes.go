@@ -1,0 +1,234 @@
+package replay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/kafka"
+)
+
+// Lanes is what the flags say of the lanes of a consumer's source.
+type Lanes struct {
+	// Definition is the value of --lanes, and Partitioner that of --kafka-partitioner. Each may be empty.
+	Definition, Partitioner string
+
+	of func(*broker.Message) (string, error) // nil without a definition, or for none
+}
+
+// Check parses the flags. Call it before any use.
+func (l *Lanes) Check() error {
+	if l.Definition == "" || l.areOff() {
+		return nil
+	}
+	f, err := parseDefinition("lanes", l.Definition)
+	if err != nil {
+		return err
+	}
+	l.of = func(m *broker.Message) (string, error) {
+		lane, err := f.Key(m)
+		if strings.Contains(lane, `\`) {
+			return "", errors.New("a value of --lanes has a character that keys escape, so the source's lane may differ")
+		}
+		return lane, err
+	}
+	return nil
+}
+
+func (l *Lanes) areOff() bool { return l.Definition == "none" }
+
+// explain adds to a rejection the flags that may help.
+func (l *Lanes) explain(err error) error {
+	const orNone = "If the handler is safe in any order and beside other messages of the same entity, pass --lanes none"
+	_, hasAdvice := errors.AsType[*kafkaLaneError](err)
+	switch {
+	case errors.Is(err, inbox.ErrNotFound):
+		return cli.NotFound(err.Error())
+	case !errors.Is(err, inboxadmin.ErrUnknownLane):
+		return err
+	case hasAdvice, l.of != nil:
+		return fmt.Errorf("%w\n%s", err, orNone)
+	}
+	return fmt.Errorf("%w\nFor a source of your own, pass its lanes with --lanes. If the messages lack their message group, routing key "+
+		"or lane header, pass the field that has the same value, such as --lanes json:account. %s", err, orNone)
+}
+
+// kafkaLaneError is a rejection that names the flag which helps.
+type kafkaLaneError struct{ text string }
+
+func (e *kafkaLaneError) Error() string { return e.text }
+
+func kafkaLaneErrorf(format string, args ...any) error {
+	return &kafkaLaneError{fmt.Sprintf(format, args...)}
+}
+
+// liveLanes says in which lane a Kafka source gets the new messages of a replayed message's entity. A lane consists of the
+// topic, the partition and the broker key. A record of an archive may lack all three, and the partition changes when the topic grows.
+type liveLanes struct {
+	*Engine
+	flags  *Lanes
+	source Endpoint
+	input  *openSource
+	// topics has those that the consumer reads with Kafka's own lanes, and others the rules of its other sources, by endpoint.
+	topics map[string]*topicLayout
+	others map[string]intake.Lanes
+	sample func(*topicLayout) error
+}
+
+// configure sets the fields of a request that concern lanes. Call open before the request checks a message.
+func (l *liveLanes) configure(request *inboxadmin.ReplayRequest) {
+	request.Unordered = l.flags.areOff()
+	request.Lane = l.flags.of
+	request.Live = l.live
+}
+
+// open reads a file once, to see in which partitions its keys were.
+func (l *liveLanes) open(ctx context.Context, reports []driver.Instance, input *openSource) error {
+	l.input = input
+	l.topics = map[string]*topicLayout{}
+	l.others = map[string]intake.Lanes{}
+	for i := range reports {
+		l.addSources(&reports[i])
+	}
+	if len(l.topics) == 0 || l.flags.areOff() {
+		return nil
+	}
+	l.sample = func(t *topicLayout) error { return l.sampleTopic(ctx, t) }
+	return input.check(ctx, func(m *broker.Message) error {
+		if t, partition := l.topicOf(m.Source); t != nil && !l.isCopy(m) {
+			t.addOld(m, partition)
+		}
+		return nil
+	})
+}
+
+// sampleTopic samples the topic if brokers are configured. A failure is an error only for a repair or a topic as the
+// source: to deliver a file, the partition count that the instances reported may be enough.
+func (l *liveLanes) sampleTopic(ctx context.Context, t *topicLayout) error {
+	var selected []kafka.RangePart
+	if l.source.Kind == OnKafka && l.source.Name == t.name {
+		selected = l.input.parts
+	}
+	var err error
+	hasBrokers := cmp.Or(l.Brokers, l.Getenv(EnvironmentBrokers)) != ""
+	if hasBrokers {
+		err = l.WithTimeout(ctx, func(ctx context.Context) error { return t.sample(ctx, l.Engine, selected) })
+	}
+	isRepair := l.input.selected.finder != nil
+	switch {
+	case err != nil && (l.source.Kind == OnKafka || isRepair || ctx.Err() != nil):
+		return fmt.Errorf("read sample records of kafka:%s, to see in which partitions its keys are: %w", t.name, err)
+	case t.count > 0, l.flags.Partitioner != "":
+	case isRepair:
+		return t.errNoCount()
+	default: // Release 0.6.0 delivered a file without this check.
+		l.input.notes = append(l.input.notes, fmt.Sprintf("WARNING: the command could not check whether kafka:%s has got more partitions. Pass --brokers.", t.name))
+	}
+	t.conclude()
+	if l.flags.Partitioner == "" && t.usesOnlyFirstPartition() {
+		l.input.notes = append(l.input.notes, fmt.Sprintf("All sampled records of kafka:%s are in partition 0, so the messages keep that partition. "+
+			"If the topic had only one partition when they were written, pass --kafka-partitioner.", t.name))
+	}
+	return nil
+}
+
+func (l *liveLanes) addSources(i *driver.Instance) {
+	report, _ := intake.Decode(i.Intake)
+	for _, endpoint := range i.Endpoints {
+		name, isTopic := strings.CutPrefix(endpoint, "kafka:")
+		if !isTopic || report.Lanes == intake.Unknown {
+			l.others[endpoint] = report.Lanes
+			continue
+		}
+		if l.topics[name] == nil {
+			l.topics[name] = &topicLayout{name: name}
+		}
+	}
+	if report.Partitions == nil || !i.Live {
+		return
+	}
+	for _, p := range *report.Partitions {
+		if t := l.topics[strings.TrimPrefix(p.Endpoint, "kafka:")]; t != nil {
+			t.count = max(t.count, p.Count)
+		}
+	}
+}
+
+// topicOf returns nil unless source is a partition of one of the consumer's topics.
+func (l *liveLanes) topicOf(source string) (*topicLayout, int) {
+	at, err := ParseEndpoint("source", source, OnKafka)
+	if err != nil || at.Partition < 0 {
+		return nil, anyPartition
+	}
+	return l.topics[at.Name], int(at.Partition)
+}
+
+// isCopy reports whether m has the source of a key's line, but was read from elsewhere.
+func (l *liveLanes) isCopy(m *broker.Message) bool {
+	picked, hasKey := l.input.selected.picked[m]
+	own, _ := l.topicOf(m.Source)
+	read, _ := l.topicOf(picked.readFrom)
+	return hasKey && read != own
+}
+
+// live is inboxadmin.ReplayRequest.Live.
+func (l *liveLanes) live(m *broker.Message) (*broker.Message, error) {
+	t, partition := l.topicOf(m.Source)
+	mayHaveLostKey := l.source.Kind == InFile && m.Key == nil && l.flags.of != nil
+	isCopy := t == nil || l.isCopy(m) || mayHaveLostKey
+	if t == nil {
+		t, partition = l.guessTopic(m)
+	}
+	if t == nil {
+		return l.liveInQueue(m)
+	}
+	now := *m
+	switch {
+	case isCopy && l.flags.of == nil:
+		return nil, kafkaLaneErrorf("the message's source is %q, not a partition of kafka:%s: pass --lanes with the field "+
+			"that is the broker key there, such as broker-key or json:orderId", cmp.Or(l.input.selected.picked[m].readFrom, m.Source), t.name)
+	case isCopy:
+		key, err := l.flags.of(m)
+		if err != nil {
+			return nil, err
+		}
+		now.Key = []byte(key)
+	}
+	if !t.isSampled {
+		t.isSampled = true
+		t.sampleErr = l.sample(t)
+	}
+	if t.sampleErr != nil {
+		return nil, t.sampleErr
+	}
+	partition, err := t.partitionNow(&now, partition, l.flags.Partitioner)
+	now.Source = fmt.Sprintf("kafka:%s/%d", t.name, partition)
+	return &now, err
+}
+
+// guessTopic returns the consumer's topic for a message from elsewhere: the one that its header names, or the only one.
+func (l *liveLanes) guessTopic(m *broker.Message) (*topicLayout, int) {
+	for endpoint := range l.others {
+		if intake.Reads(endpoint, m) {
+			return nil, anyPartition
+		}
+	}
+	original, _ := m.Headers.Get(inbox.HeaderSource)
+	if t, partition := l.topicOf(string(original)); t != nil {
+		return t, partition
+	}
+	if len(l.topics) == 1 && len(l.others) == 0 {
+		return slices.Collect(maps.Values(l.topics))[0], anyPartition
+	}
+	return nil, anyPartition
+}

@@ -1,0 +1,131 @@
+package replay
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/replay/file"
+	"github.com/ackafter/ackafter/internal/text/timeinput"
+	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/rabbitmq"
+	"github.com/ackafter/ackafter/sqs"
+)
+
+// Selection is a range of a source, and the conditions that its messages must meet.
+type Selection struct {
+	Source       Endpoint
+	From, To     timeinput.Time
+	First, Until Offsets
+	Conditions   []*Condition
+	// Limit is the most messages to select; 0: no limit.
+	Limit int
+	// Idle ends the reading of a stream or a queue.
+	Idle time.Duration
+	// File and Webhook apply if the source is a file.
+	File    file.Options
+	Webhook Webhook
+
+	// endsAtNow ends a stream without Until before the first message that is written after its opening.
+	endsAtNow bool
+}
+
+// Offsets is a single offset, or one for each of several partitions.
+type Offsets struct {
+	Set  bool
+	One  int64
+	Each map[int32]int64 // nil for a single offset
+}
+
+// bound converts a time or offsets to a position in a topic.
+func bound(at timeinput.Time, o Offsets, src Endpoint, now time.Time) kafka.Bound {
+	b := kafka.Bound{Time: at.At(now), Offsets: o.Each}
+	if o.Set && o.Each == nil {
+		b.Offsets = map[int32]int64{src.Partition: o.One}
+	}
+	return b
+}
+
+// kafkaSpan returns the selected part of a topic.
+func (s *Selection) kafkaSpan(now time.Time) *kafka.Span {
+	k := &kafka.Span{From: bound(s.From, s.First, s.Source, now), To: bound(s.To, s.Until, s.Source, now)}
+	if s.Source.Partition >= 0 {
+		k.Partitions = []int32{s.Source.Partition}
+		return k
+	}
+	// If the offsets name partitions, read only those.
+	k.Partitions = slices.AppendSeq(slices.Collect(maps.Keys(s.First.Each)), maps.Keys(s.Until.Each))
+	slices.Sort(k.Partitions)
+	k.Partitions = slices.Compact(k.Partitions)
+	return k
+}
+
+// open opens the selected range of a source, within --timeout.
+func (s *Selection) open(ctx context.Context, e *Engine, now time.Time) (*openSource, error) {
+	return cli.Timed(ctx, e.Process, func(ctx context.Context) (*openSource, error) {
+		switch s.Source.Kind {
+		case OnKafka:
+			return e.openTopic(ctx, s.Source.Name, s.kafkaSpan(now), s.Conditions)
+		case OnRabbitMQ:
+			return s.openStream(ctx, e, now)
+		case OnSQS:
+			return s.openSQS(ctx, e)
+		}
+		return s.openFile(e)
+	})
+}
+
+// openSQS opens a queue. Its messages are received and then returned to it.
+func (s *Selection) openSQS(ctx context.Context, e *Engine) (*openSource, error) {
+	source, err := sqs.Open(ctx, s.Source.Name, &sqs.Config{
+		Region: e.Region, Endpoint: e.SQSEndpoint, WaitTime: time.Second, UnwrapSNS: e.UnwrapSNS, Logger: e.Logger(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	input := newOpenSource(e, &queueRange{Source: source, idle: s.Idle}, s.Conditions)
+	input.notes = []string{
+		"Each message was received and given back, which SQS counts as one more receive, or two: a queue with a redrive " +
+			"policy moves a message away when it reaches maxReceiveCount. While the command ran, nobody else got them.",
+	}
+	return input, nil
+}
+
+func (s *Selection) openStream(ctx context.Context, e *Engine, now time.Time) (*openSource, error) {
+	urls, err := e.rabbitURLs()
+	if err != nil {
+		return nil, err
+	}
+	begin := &rabbitmq.Stream{}
+	switch {
+	case s.First.Set:
+		begin.Start = rabbitmq.StreamOffset
+		begin.Offset = s.First.One
+	case s.From.IsSet():
+		begin.Start = rabbitmq.StreamTimestamp
+		begin.Time = s.From.At(now)
+	}
+	source, err := rabbitmq.Open(ctx, urls, s.Source.Name, &rabbitmq.Config{ClientID: "ackafter-replay", Stream: begin, Logger: e.Logger()})
+	if err != nil {
+		return nil, err
+	}
+	until := int64(math.MaxInt64)
+	if s.Until.Set {
+		until = s.Until.One
+	}
+	r := &streamRange{source: source, name: s.Source.Name, first: s.First.One, until: until, last: -1, idle: s.Idle}
+	if s.endsAtNow && !s.Until.Set {
+		newest := &rabbitmq.Config{ClientID: "ackafter-replay", Stream: &rabbitmq.Stream{Start: rabbitmq.StreamNext}, Prefetch: 1, Logger: e.Logger()}
+		if r.newest, err = rabbitmq.Open(ctx, urls, s.Source.Name, newest); err != nil {
+			return nil, errors.Join(err, source.Close(ctx))
+		}
+	}
+	r.cursor = &OffsetCursor{next: s.First.One, until: s.Until, since: begin.Time}
+	input := newOpenSource(e, r, s.Conditions)
+	input.cursor = r.cursor
+	return input, nil
+}

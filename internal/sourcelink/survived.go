@@ -1,0 +1,38 @@
+package sourcelink
+
+import (
+	"errors"
+	"slices"
+)
+
+// This file marks the errors that a source's Health still lists although the source works again.
+// The consumer ignores them when it decides whether it is disconnected, and whether its lag is known.
+//
+// The mark is a method Survived, so package broker sets it without importing this one. A wrapper that
+// formats the error with %v removes it.
+
+type pastError struct{ error }
+
+func (e pastError) Unwrap() error { return e.error }
+func (pastError) Survived()       {}
+
+func (pastError) Is(target error) bool { return target == ErrSurvivedLoss }
+
+// ErrSurvivedLoss matches the errors of MarkLoss.
+var ErrSurvivedLoss = errors.New("the broker has deleted messages")
+
+// MarkSurvivedLoss wraps the error of an incident in which messages may have been lost. It keeps the text.
+func MarkSurvivedLoss(err error) error { return pastError{err} }
+
+// OngoingErrors reports whether err, or any error that it joins, is not marked.
+func OngoingErrors(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // It walks the tree itself.
+	case nil, interface{ Survived() }:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), OngoingErrors)
+	case interface{ Unwrap() error }:
+		return e.Unwrap() == nil || OngoingErrors(e.Unwrap())
+	}
+	return true
+}

@@ -1,0 +1,74 @@
+package sqlstore
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// Beat implements [driver.CrashCounter].
+func (s *Store) Beat(ctx context.Context, consumer string, r driver.RunRecord) ([]driver.RunRecord, error) {
+	return call(ctx, s, ofConsumer("record a run", consumer), func(ctx context.Context) (runs []driver.RunRecord, err error) {
+		before := statement(`select run_id, worker, host, {micros {now} - beat_at} from @inbox_runs where consumer = $1 order by run_id`, consumer)
+		err = s.write(ctx,
+			collect(before, &runs, func(r *driver.RunRecord) []any { return []any{&r.ID, &r.Worker, &r.Host, (*durationColumn)(&r.Age)} }),
+			statement(`insert into @inbox_runs (consumer, run_id, worker, host, started_at, beat_at) values ($1, $2, $3, $4, {now}, {now})
+on conflict (consumer, run_id) do update set beat_at = excluded.beat_at`, consumer, r.ID, Text(r.Worker), Text(r.Host)))
+		return runs, err
+	})
+}
+
+// EndRuns implements [driver.CrashCounter]. It also deletes up to 1,000 expired crash marks.
+func (s *Store) EndRuns(ctx context.Context, consumer string, ids ...string) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	const expired = `s.updated_at <= {now} - {interval $2}`
+	return s.db.Call(ctx, ofConsumer("end runs", consumer), func(ctx context.Context) error {
+		return s.write(ctx,
+			statement(`delete from @inbox_runs where consumer = $1 and run_id {in-texts $2}`,
+				consumer, List(ids, func(id string) []any { return []any{id} })),
+			statement(`update @inbox_consumers set last_seen_at = {now} where consumer = $1`, consumer),
+			Change{
+				Table: "inbox_starts", As: "s", Where: `s.consumer = $1 and ` + expired, Order: `limit 1000`, Lock: "try-lock-across", Route: expired,
+			}.With(consumer, driver.MarkRetention.Microseconds()))
+	})
+}
+
+// markStart returns no row if the key is done. Marks older than driver.MarkRetention do not count.
+// That is a literal, because Citus loses the arguments' types if ON CONFLICT has one here.
+var markStart = `insert into @inbox_starts as s (tenant, consumer, message_key, fingerprint, starts, worker, updated_at)
+select cast($1 as text), cast($2 as text), cast($3 as text), {bytes $4}, 1, cast($5 as text), {now}
+where not exists (select 1 from @inbox as i where ` + IsKey + ` and i.status = 'done' and not ` + IsExpired + `)
+on conflict (tenant, consumer, message_key, fingerprint) do update set
+  starts = case when excluded.updated_at - s.updated_at < {interval ` + strconv.FormatInt(driver.MarkRetention.Microseconds(), 10) + `}
+    then s.starts + 1 else 1 end,
+  worker = excluded.worker, updated_at = excluded.updated_at
+returning starts`
+
+// MarkStart implements [driver.CrashCounter].
+func (s *Store) MarkStart(ctx context.Context, c driver.Claim) (int, error) {
+	return call(ctx, s, ofConsumer("mark a message", c.Consumer), func(ctx context.Context) (marks int, err error) {
+		if err := CheckKey(c.Key); err != nil {
+			return 0, err
+		}
+		args := ClaimKey(&c).Args(NotNull(c.Fingerprint), Text(c.Worker))
+		err = s.write(ctx, statement(markStart, args...).named(MarkStart).Scan(&marks))
+		return marks, err
+	})
+}
+
+// UnmarkStart implements [driver.CrashCounter].
+func (s *Store) UnmarkStart(ctx context.Context, c driver.Claim, all bool) error {
+	const ofMessage = ` where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4 {replan}`
+	args := ClaimKey(&c).Args(NotNull(c.Fingerprint))
+	return s.db.Call(ctx, ofConsumer("unmark a message", c.Consumer), func(ctx context.Context) error {
+		if all {
+			return s.write(ctx, statement(`delete from @inbox_starts`+ofMessage, args...))
+		}
+		return s.write(ctx,
+			statement(`update @inbox_starts set starts = starts - 1, updated_at = {now}`+ofMessage, args...),
+			statement(`delete from @inbox_starts`+ofMessage+` and starts <= 0`, args...))
+	})
+}

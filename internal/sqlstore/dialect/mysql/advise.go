@@ -1,0 +1,167 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/schema/migrate"
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/pgadvice"
+)
+
+// Check fails for the findings with which messages could be lost or doubled without any crash.
+func (d *mysql) Check(ctx context.Context, conn dialect.Querier) error {
+	_, found, err := d.fatalFindings(ctx, conn)
+	if err == nil && len(found) > 0 {
+		f := found[0]
+		err = fmt.Errorf("%s is %s. %s %s", f.Setting, f.Value, f.Meaning, f.Advice)
+	}
+	return err
+}
+
+const (
+	tablesWhere = `select t.table_name from information_schema.tables as t where t.table_schema = database() and `
+
+	otherEngines = tablesWhere + `t.engine in (select e.engine from information_schema.engines as e where e.transactions = 'NO') order by 1 limit 20`
+	// hasTable reports whether the user may see the table $1.
+	hasTable = `select exists (` + tablesWhere + `t.table_name = convert($1 using utf8mb4))`
+)
+
+// unsafeTables finds our tables with another engine or collation. A conversion of the database's character set leaves
+// binary columns alone, but a migration tool may not.
+//
+// It leaves out the tables whose damage costs no message, because its finding stops a consumer. otherEngines reports those.
+var unsafeTables = tablesWhere + `t.table_name in ('` + strings.Join(tables.Names(mustBeInnoDB), `', '`) + `') and t.engine <> 'InnoDB'
+union select t.table_name from information_schema.columns as t where t.table_schema = database() and t.table_name in ('inbox', 'inbox_parked')
+  and t.column_name in ('tenant', 'consumer', 'message_key') and t.data_type <> 'varbinary'`
+
+// mustBeInnoDB is true of the tables that are written in the transactions of handlers and relays.
+func mustBeInnoDB(t tables.Table) bool {
+	isOutbox := t.Readers == tables.Relay
+	return isOutbox || !t.Optional() && t.Readers == tables.Consumer
+}
+
+// names joins the rows of a query.
+func (d *mysql) names(ctx context.Context, conn dialect.Querier, query string) (string, error) {
+	all, err := sqlstore.Query(ctx, dialect.Runner(d.sql, conn), statement(query), func(name *string) []any { return []any{name} })
+	return strings.Join(all, ", "), err
+}
+
+func (d *mysql) fatalFindings(ctx context.Context, conn dialect.Querier) (s server, found pgadvice.Findings, err error) {
+	if s, err = d.readServer(ctx, conn); err != nil {
+		return nil, nil, err
+	}
+	const supported = "Use MySQL 8.0 or 8.4, or MariaDB 10.11, with one server that takes writes."
+	product := s.unsupportedProduct()
+	found.Add(product != "", driver.SeverityError, "server_version", "the server", product, "It is not supported: the inbox relies on the locks of one InnoDB.", supported)
+	found.Add(product == "" && s.isTooOld(), driver.SeverityError, "server_version", "version", s["version"], "This server is too old.", supported)
+	if len(found) > 0 {
+		return s, found, nil
+	}
+	var foreign string
+	err = conn.QueryRowContext(ctx, migrate.MySQL{}.ForeignTableQuery()).Scan(&foreign)
+	found.Add(foreign != "", driver.SeverityError, "table_definition", "table "+foreign, "not ackafter's",
+		"It was not created by ackafter, or its columns were changed.",
+		"Rename it and run what `ackafter migrate sql --dialect mysql` prints, or give ackafter its own database: see Name clashes in docs/deploying.md.")
+	if err != nil || foreign != "" {
+		return s, found, err
+	}
+	names, err := d.names(ctx, conn, unsafeTables)
+	found.Add(names != "", driver.SeverityError, "table_definition", names, "changed",
+		"Without InnoDB a failed message keeps its key, and without binary columns different keys count as one. Both lose messages.",
+		"Restore the definition that `ackafter migrate sql --dialect mysql` prints.")
+	found.Add(s["log_bin"] == "ON" && s["binlog_format"] == "STATEMENT", driver.SeverityError, "binlog_format", "binlog_format", "STATEMENT",
+		"The inbox uses READ COMMITTED, which cannot write with this format.", "Set it to ROW or MIXED.")
+	found.Add(s["unique_checks"] == "OFF", driver.SeverityError, "unique_checks", "unique_checks", "OFF",
+		"The server may store a message twice.", "Turn it on for the service's connections.")
+	return s, found, err
+}
+
+func (d *mysql) Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver.AdviceRequest) ([]driver.Finding, error) {
+	s, found, err := d.fatalFindings(ctx, conn)
+	if err != nil || s.unsupportedProduct() != "" || s.isTooOld() {
+		return found, err
+	}
+	if s.leavesTransactionsOpen() {
+		defer func() { _, _ = conn.ExecContext(ctx, "commit and no chain no release") }() // Its queries have only read.
+	}
+	found = append(found, s.judge(db.Stats().MaxOpenConnections, r)...)
+	found = append(found, d.isolationFindings(s)...)
+	names, err := d.names(ctx, conn, otherEngines)
+	if err != nil {
+		return found, err
+	}
+	found.Add(names != "", driver.SeverityWarning, "non_transactional", "tables", names,
+		"A rollback does not undo writes to these tables, so a handler's writes to them can happen twice.", "Convert those that handlers write to: alter table ... engine = InnoDB.")
+	more, err := d.aboutRows(ctx, conn, r)
+	if sqlstate.Is(err, sqlstate.UndefinedTable) { // Check reports that.
+		err = nil
+	} else if sqlstate.IsDenied(err) {
+		more.Add(true, driver.SeverityError, "privileges", "grants", err, "The user cannot read all tables of the inbox.", "Grant it select, insert, update and delete on them.")
+		err = nil
+	}
+	return append(found, more...), err
+}
+
+func (s server) judge(poolSize int, r driver.AdviceRequest) (found pgadvice.Findings) {
+	add := func(applies bool, severity driver.Severity, name, meaning, advice string) {
+		found.Add(applies, severity, name, name, s[name], meaning, advice)
+	}
+	flush := s["innodb_flush_log_at_trx_commit"]
+	add(flush == "0" || flush == "2", driver.SeverityError, "innodb_flush_log_at_trx_commit",
+		"What was acked can be lost when the server or its machine crashes. A session cannot override this setting.", "Set it to 1.")
+	add(s["log_bin"] == "ON" && s["sync_binlog"] != "1", driver.SeverityError, "sync_binlog",
+		"After a crash of the machine, what was acked can be rolled back, or be missing on replicas.", "Set it to 1.")
+	add(s["read_only"] != "OFF", driver.SeverityError, "read_only", "The server takes no writes: nothing can be claimed.", "Connect to the primary.")
+	add(s["innodb_read_only"] == "ON", driver.SeverityError, "innodb_read_only", "InnoDB takes no writes: nothing can be claimed.", "Connect to the primary.")
+	add(s["innodb_deadlock_detect"] == "OFF", driver.SeverityWarning, "innodb_deadlock_detect",
+		"Handlers that deadlock wait for their timeout, which uses an attempt.", "Turn it on.")
+	// Only information: the server may have no replica, or replicas with other settings.
+	found.Add(s.reordersCommits(), driver.SeverityInfo, "commit_order", "replica_preserve_commit_order", "OFF",
+		"A replica with these settings can have a checkpoint without the commits before it. If it is promoted, their loss can go unnoticed.",
+		"Turn it on for every server that can be promoted.")
+	const defaultOfMariaDB = 16 << 20
+	packet, _ := strconv.Atoi(s["max_allowed_packet"])
+	add(packet < defaultOfMariaDB, driver.SeverityWarning, "max_allowed_packet",
+		"A larger message cannot be parked, so it stays unacked if its handler fails.", "Set it above the size of the largest message.")
+	connections, _ := strconv.Atoi(s["max_connections"])
+	add(max(poolSize, r.Workers) > connections, driver.SeverityWarning, "max_connections",
+		"This process alone may open more connections than the server allows.", "Lower SetMaxOpenConns or Workers, or raise it.")
+	found.Add(r.BatchSize > 1, driver.SeverityWarning, "batch_locks", "BatchSize", r.BatchSize,
+		"On MySQL a handler in a batch waits for locks while it holds those of the earlier messages. After a deadlock or a CALL, the whole batch runs again, one message at a time. "+
+			"At REPEATABLE READ each handler gets a transaction of its own, so batches only add work.",
+		"Leave BatchSize at its default, or use a bulk handler.")
+	return found
+}
+
+// aboutRows checks the content of the inbox's tables.
+func (d *mysql) aboutRows(ctx context.Context, conn *sql.Conn, r driver.AdviceRequest) (found pgadvice.Findings, err error) {
+	var committed int
+	if err := conn.QueryRowContext(ctx, `select count(*) from inbox_guard`).Scan(&committed); err != nil {
+		return nil, err
+	}
+	found.Add(committed > 0, driver.SeverityWarning, "handler_committed", "inbox_guard", fmt.Sprint(committed, " rows"),
+		"A procedure has committed the transactions of the keys in this table, so only a part of their work may be stored.",
+		"Remove COMMIT and DDL from the procedure. Check the work of each key, and then delete its row from inbox_guard.")
+	renamed, err1 := pgadvice.Renamed(ctx, scanner{conn}, d.sql.Expand, r)
+	unpublished, err2 := pgadvice.Unpublished(ctx, scanner{conn}, d.sql.Expand, hasTable, r)
+	overdue, err3 := pgadvice.Overdue(ctx, scanner{conn}, d.sql.Expand, r)
+	return slices.Concat(found, renamed, unpublished, overdue), cmp.Or(err1, err2, err3)
+}
+
+// scanner is a pgadvice.Scanner.
+type scanner struct{ conn *sql.Conn }
+
+func (s scanner) Scan(ctx context.Context, query string, args []any, dest ...any) error {
+	query, args = bind(query, args)
+	return s.conn.QueryRowContext(ctx, query, args...).Scan(dest...)
+}

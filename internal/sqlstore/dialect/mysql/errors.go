@@ -1,0 +1,118 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+)
+
+// Error numbers that have no equivalent in package sqlstate, or share it with others.
+const (
+	errDuplicate     = 1062
+	errLockWait      = 1205 // On MariaDB, also that of NOWAIT.
+	errNoSavepoint   = 1305
+	errInTransaction = 1568
+	errNoWait        = 3572
+)
+
+// recoverable lists the errors that are about a statement's data, and undo only that statement. Not every other error
+// of driver.ClassMessage is harmless: MariaDB can report a deadlock as 1467, a failure to read an auto-increment value.
+var recoverable = []uint64{
+	1022, errDuplicate, 1169, 1586, // duplicate key
+	1216, 1217, 1451, 1452, 1761, 1762, // foreign key
+	1048, 1364, // NOT NULL
+	1369, 3819, 4025, // CHECK
+	1264, 1265, 1292, 1365, 1366, 1406, 1411, 1690, 3140, 3141, // a value is out of range, too long or malformed
+	1172, 1242, // more than one row
+	1643, 1644, // SIGNAL
+	errNoWait,
+}
+
+// userDefinedState is the SQLSTATE of a SIGNAL, which may choose any error number.
+const userDefinedState = "45000"
+
+// limitsWait matches a query that asks not to wait for a lock, or only for some seconds.
+var limitsWait = regexp.MustCompile(`(?i)\b(nowait|wait\s+\d+)\b`)
+
+// errRolledBack marks an error that looks like the handler's own, but after which the server has rolled back.
+var errRolledBack = errors.New("the server has rolled the transaction back")
+
+func is(err error, number uint64) bool {
+	n, _ := sqlstate.MySQL(err)
+	return n == number
+}
+
+func (*mysql) Explain(_ context.Context, _ dialect.Querier, err error) error {
+	return sqlstore.WrapNoSchema(err)
+}
+
+// LockTimedOut includes deadlocks, which are normal among three claims of one key.
+func (*mysql) LockTimedOut(err error) bool {
+	return sqlstate.Is(err, sqlstate.LockNotAvailable, sqlstate.DeadlockDetected)
+}
+
+func (*mysql) LostSavepoint(err error) bool { return is(err, errNoSavepoint) }
+
+func (*mysql) Classify(err error) driver.Class {
+	if errors.Is(err, errRolledBack) {
+		return driver.ClassContention
+	}
+	_, state := sqlstate.MySQL(err)
+	return dialect.Classify(state)
+}
+
+// Recoverable includes a lock wait timeout only if the query asks for it. Otherwise the message should run again.
+func (*tx) Recoverable(query string, err error) bool {
+	number, state := sqlstate.MySQL(err)
+	if number == errLockWait {
+		return limitsWait.MatchString(query)
+	}
+	return slices.Contains(recoverable, number) || state == userDefinedState
+}
+
+func (t *tx) RolledBack(ctx context.Context, send dialect.Send, cause error) error {
+	if t.polling || t.survives(ctx, send, cause) {
+		return nil
+	}
+	if t.guarded && t.guardIsCommitted(ctx, send) {
+		return fmt.Errorf("%w, before this error: %v", driver.ErrTxEnded, cause) //nolint:errorlint // The cause must not lead to a retry.
+	}
+	if t.Classify(cause) == driver.ClassMessage {
+		return fmt.Errorf("%w: %w", errRolledBack, cause)
+	}
+	return fmt.Errorf("the transaction has failed: %w", cause)
+}
+
+// survives reports whether the transaction is still open after an error. It asks the server if the error does not show
+// that.
+func (t *tx) survives(ctx context.Context, send dialect.Send, cause error) bool {
+	number, _ := sqlstate.MySQL(cause)
+	switch {
+	case slices.Contains(recoverable, number):
+		return true
+	case number == errLockWait: // It depends on innodb_rollback_on_timeout.
+		return inTransaction(ctx, send)
+	case t.Classify(cause) != driver.ClassMessage:
+		return false
+	case number == 0: // The server has not sent it.
+		return true
+	case t.guarded: // The savepoint shows what a procedure has done to the transaction.
+		return true
+	}
+	return inTransaction(ctx, send)
+}
+
+// inTransaction sends a statement that fails harmlessly inside a transaction.
+func inTransaction(ctx context.Context, send dialect.Send) bool {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	_, err := send(ctx, "set transaction read write")
+	return is(err, errInTransaction)
+}

@@ -1,0 +1,151 @@
+package postgres
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
+)
+
+func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
+	holds := make([]bool, len(cs))
+	err := t.query(ctx, `
+		select c.i from (select * from `+claimRows+` order by c.q offset 0) as c
+		{join-parked p.id = c.q and p.token = c.o and p.lease_until is not null} for update of p`, cs, func(rows sqlstore.Rows) error {
+		var i int
+		if err := rows.Scan(&i); err != nil {
+			return err
+		}
+		holds[i] = true
+		return nil
+	})
+	return holds, err
+}
+
+// Parked needs its own statement after take, and thus its own snapshot. A duplicate may have waited
+// for a claim whose message was then parked, and it must see that row. Only READ COMMITTED gives each
+// statement a new snapshot. For the other levels, see detectHiddenParked.
+func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.BeginOptions) ([]dialect.Parked, error) {
+	states := make([]dialect.Parked, len(cs))
+	var level string
+	query := parkedOfKeys
+	more := []any(nil)
+	if o.Order.Keep {
+		query = parkedOfLanes(o.Order)
+		more = append(more, idArray(own))
+	}
+	err := t.query(ctx, query, cs, func(rows sqlstore.Rows) error {
+		var i int
+		var p dialect.Parked
+		if err := rows.Scan(&level, new(bool), &i, &p.ID, &p.State, &p.Held, &p.Waiting, &p.Bytes); err != nil {
+			return err
+		}
+		states[i] = p
+		return nil
+	}, more...)
+	fixedSnapshot := level == "repeatable read" || level == "serializable"
+	if err == nil && fixedSnapshot && !o.IgnoreParked {
+		err = t.detectHiddenParked(ctx, cs, states)
+	}
+	return states, err
+}
+
+var (
+	selectParked   = `select current_setting('transaction_isolation'), ` + pgsql.EndClaim + `, c.i, coalesce(p.id, 0), coalesce(p.state, ''), `
+	withParked     = ` left join lateral (select p.id, p.state from @inbox_parked as p where ` + sameParked + ` offset 0) as p on true`
+	parkedOfKeys   = selectParked + `false, 0, 0 from ` + claimRows + withParked
+	inLane         = `from @inbox_parked as h where h.consumer = c.c and h.lane {is-lane decode(c.l, 'hex')} and h.lane <> ''`
+	waitingInLanes = `with c as materialized (select * from ` + claimRows + `),
+		w as materialized (
+			select c.c, c.l, w.n, w.b
+			from (select distinct c.c, c.l from c where c.l is not null and c.q is null) as c
+			cross join lateral (select count(*) as n, coalesce(sum(z.size), 0)::bigint as b from (select octet_length(h.body) as size
+				` + inLane + ` and h.state in ('retry', 'waiting') and h.state = 'waiting' order by h.lane, h.id) as z) as w)
+		`
+	withWaiting = ` left join w on w.c = c.c and w.l = c.l and c.q is null`
+)
+
+var (
+	isHeld          = isBehind(`'retry', 'waiting'`)
+	isHeldOrBlocked = `(` + isHeld + ` or ` + isBehind(`'dead'`) + `)`
+)
+
+// isBehind is true if the lane of claim c has a row in one of the states before c.q, its own parked row.
+func isBehind(states string) string {
+	return `coalesce((select c.q is null or h.id < c.q ` + inLane + ` and h.state in (` + states + `)
+		and (c.q is null or h.id <> all($2::text::bigint[])) order by h.lane, h.id limit 1), false)`
+}
+
+// parkedOfLanes is parkedOfKeys with the state of each claim's lane. $2 are the rows of the batch's
+// own leases.
+func parkedOfLanes(o driver.Order) string {
+	held := isHeld
+	if o.BlockedByDead {
+		held = isHeldOrBlocked
+	}
+	if o.MaxWaiting <= 0 && o.MaxWaitingBytes <= 0 {
+		return selectParked + held + `, 0, 0 from ` + claimRows + withParked
+	}
+	return waitingInLanes + selectParked + held + `, coalesce(w.n, 0), coalesce(w.b, 0) from c` + withParked + withWaiting
+}
+
+// idArray returns ids as the text of a PostgreSQL array, which every driver can send.
+func idArray(ids []int64) string {
+	var b strings.Builder
+	b.WriteByte('{')
+	for i, id := range ids {
+		if i > 0 {
+			b.WriteByte(',')
+		}
+		b.WriteString(strconv.FormatInt(id, 10))
+	}
+	b.WriteByte('}')
+	return b.String()
+}
+
+// detectHiddenParked raises a serialization failure if a claim has a parked row that the transaction's
+// snapshot does not show. It inserts and deletes such rows, because the unique constraint sees all
+// rows.
+func (t *tx) detectHiddenParked(ctx context.Context, cs []dialect.Claim, states []dialect.Parked) error {
+	var free []dialect.Claim
+	for i, p := range states {
+		if p.ID == 0 {
+			free = append(free, cs[i])
+		}
+	}
+	if len(free) == 0 {
+		return nil
+	}
+	err := t.run(ctx, `
+		insert into @inbox_parked (tenant, consumer, message_key, fingerprint, state, reason)
+		select c.t, c.c, c.k, coalesce(decode(c.f, 'hex'), ''), 'waiting', '' from `+claimRows+` order by c.i
+		on conflict (tenant, consumer, message_key, fingerprint) do nothing`, free, nil)
+	if err != nil {
+		return err
+	}
+	return t.Unpark(ctx, free)
+}
+
+func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
+	if t.noParkedRow {
+		return nil
+	}
+	return t.run(ctx, `delete from @inbox_parked where id {in select p.id from `+claimRows+` {join-parked `+sameParked+`}} {replan}`, cs, nil)
+}
+
+// Unlease needs no tokens, because the claims have locked the rows.
+func (t *tx) Unlease(_ context.Context, cs []dialect.Claim) error {
+	if len(cs) == 0 {
+		return nil
+	}
+	ids := make([]int64, len(cs))
+	for i := range cs {
+		ids[i] = cs[i].Parked.ID
+	}
+	t.withCommit += "delete from " + t.Prefix() + "inbox_parked where id = any('" + idArray(ids) + "');"
+	return nil
+}

@@ -1,0 +1,153 @@
+package sqlite
+
+import (
+	"context"
+	"database/sql"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
+)
+
+func leaseArgs(c *dialect.Claim) []any { return []any{c.Parked.ID, c.Parked.Token} }
+
+func (t *tx) Leased(ctx context.Context, cs []dialect.Claim) ([]bool, error) {
+	holds := make([]bool, len(cs))
+	err := t.eachRow(ctx, `select true from inbox_parked where id = $1 and token = $2 and lease_until is not null`,
+		cs, leaseArgs, func(i int, row *sql.Row) error { return row.Scan(&holds[i]) })
+	return holds, err
+}
+
+func (t *tx) Parked(ctx context.Context, cs []dialect.Claim, own []int64, o driver.BeginOptions) ([]dialect.Parked, error) {
+	states := make([]dialect.Parked, len(cs))
+	var some bool // Usually nothing is parked.
+	if err := t.Own.QueryRowContext(ctx, `select exists (select 1 from inbox_parked)`).Scan(&some); err != nil || !some {
+		return states, err
+	}
+	err := t.eachRow(ctx, `select id, state from inbox_parked
+		where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4`,
+		cs, fingerprintArgs, func(i int, row *sql.Row) error { return row.Scan(&states[i].ID, &states[i].State) })
+	if err == nil && o.Order.Keep {
+		err = t.lanes(ctx, cs, own, o.Order, states)
+	}
+	return states, err
+}
+
+// lane describes the parked rows of one lane.
+type lane struct {
+	first   int64 // the row that holds it; 0 for none
+	other   int64 // the first one that is not the batch's own
+	waiting int
+	bytes   int64
+}
+
+// lanes reads the state of all the claims' lanes in one query.
+func (t *tx) lanes(ctx context.Context, cs []dialect.Claim, own []int64, o driver.Order, states []dialect.Parked) error {
+	var names [][2]string // consumer, and lane in hex
+	places := map[[2]string]int{}
+	for i := range cs {
+		if n := laneName(&cs[i]); cs[i].Lane != "" {
+			if _, ok := places[n]; !ok {
+				places[n] = len(names)
+				names = append(names, n)
+			}
+		}
+	}
+	lanes, err := t.readLanes(ctx, names, own, o)
+	if err != nil {
+		return err
+	}
+	for i := range cs {
+		c := &cs[i]
+		if c.Lane == "" {
+			continue
+		}
+		l := lanes[places[laneName(c)]]
+		if c.Parked.ID != 0 {
+			states[i].Held = l.other != 0 && l.other < c.Parked.ID
+			continue
+		}
+		states[i].Held = l.first != 0
+		states[i].Waiting = l.waiting
+		states[i].Bytes = l.bytes
+	}
+	return nil
+}
+
+func laneName(c *dialect.Claim) [2]string {
+	return [2]string{c.Consumer, hex.EncodeToString(column.Lane(c.Lane))}
+}
+
+func (t *tx) readLanes(ctx context.Context, names [][2]string, own []int64, o driver.Order) (lanes []lane, err error) {
+	lanes = make([]lane, len(names))
+	if len(names) == 0 {
+		return lanes, nil
+	}
+	const inLane = ` from inbox_parked as p where p.consumer = n.consumer and p.lane = n.lane and p.lane <> x'' and p.state `
+	const counted = `case when first then (select %s` + inLane + `in ('retry', 'waiting') and p.state = 'waiting') else 0 end`
+	number := fmt.Sprintf(counted, "count(*)")
+	size := fmt.Sprintf(counted, "coalesce(sum(length(p.body)), 0)")
+	if o.MaxWaiting <= 0 {
+		number = "0"
+	}
+	if o.MaxWaitingBytes <= 0 {
+		size = "0"
+	}
+	dead := "0"
+	if o.BlockedByDead {
+		dead = `coalesce((select p.id` + inLane + `= 'dead' order by p.id limit 1), 0)`
+	}
+	texts := [2]string{}
+	for i, v := range []any{names, append([]int64{}, own...)} {
+		text, err := json.Marshal(v)
+		if err != nil {
+			return nil, err
+		}
+		texts[i] = string(text)
+	}
+	err = dialect.ScanAll(ctx, t.Own, t.Expand(`
+		with n (i, consumer, lane) as materialized (select key, value ->> 0, unhex(value ->> 1) from json_each($1)),
+		f (i, consumer, lane, first, other, dead) as materialized (select i, consumer, lane,
+			coalesce((select p.id`+inLane+`in ('retry', 'waiting') order by p.id limit 1), 0),
+			coalesce((select p.id`+inLane+`in ('retry', 'waiting')
+				and p.id not in (select value from json_each($2)) order by p.id limit 1), 0), `+dead+` from n)
+		select i, first, other, dead, `+number+`, `+size+` from f as n`), func(rows sqlstore.Rows) error {
+		var i int
+		var dead int64
+		var l lane
+		if err := rows.Scan(&i, &l.first, &l.other, &dead, &l.waiting, &l.bytes); err != nil {
+			return err
+		}
+		l.first = earlier(l.first, dead)
+		l.other = earlier(l.other, dead)
+		lanes[i] = l
+		return nil
+	}, texts[0], texts[1])
+	return lanes, err
+}
+
+// earlier is the lower of two ids that may be 0, for none.
+func earlier(a, b int64) int64 {
+	bIsEarlier := b != 0 && b < a
+	if a == 0 || bIsEarlier {
+		return b
+	}
+	return a
+}
+
+func (t *tx) Unpark(ctx context.Context, cs []dialect.Claim) error {
+	_, err := t.each(ctx, `delete from inbox_parked
+		where tenant = $1 and consumer = $2 and message_key = $3 and fingerprint = $4`,
+		cs, func(_ int, c *dialect.Claim) []any { return fingerprintArgs(c) })
+	return err
+}
+
+func (t *tx) Unlease(ctx context.Context, cs []dialect.Claim) error {
+	_, err := t.each(ctx, `delete from inbox_parked where id = $1 and token = $2`,
+		cs, func(_ int, c *dialect.Claim) []any { return leaseArgs(c) })
+	return err
+}

@@ -1,0 +1,469 @@
+package sqlstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/migrations"
+)
+
+// What Erase changes, as conditions on rows i of inbox and s of inbox_steps. CountErasable has the same ones.
+const (
+	// inProgress is true if the key has a live lease.
+	inProgress = `(i.status = 'processing' and i.lease_until is not null and i.lease_until > {now})`
+
+	// stepsAtRest is true if the step's key is not in progress.
+	stepsAtRest = `not exists (select 1 from @inbox as i
+  where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key and ` + inProgress + `)`
+
+	keyHasData    = `(i.result is not null or i.result_meta is not null)`
+	stepHasData   = `(s.request is not null or s.result is not null or s.error <> '')`
+	actionHasData = `(error <> '' or original is not null)`
+	actionHasKey  = `(message_key <> '' or error <> '')`
+
+	// IsOpenCall is true if a step is a call whose outcome is unknown.
+	IsOpenCall = `status = 'started' and kind = 'call'`
+)
+
+// erasure is an EraseRequest as SQL.
+type erasure struct {
+	driver.EraseRequest
+	// The columns of where have no alias, so it applies to the innermost table of each statement.
+	where condition
+	// These select the rows with something to erase. Each ends with where.
+	keys, steps, parked, actions string
+}
+
+// keyedTables have an index for Dialect.narrow. A retry moves a message from the first to the second, so the other
+// order could miss it in both.
+var keyedTables = []string{"inbox_parked", "inbox", "inbox_steps", "inbox_replays", "inbox_starts"}
+
+// planErasure returns the whole request, and for keyedTables the parts of which it consists. Each part is one range of
+// keys, because a planner may read a whole scope for a condition with OR.
+func (d *Dialect) planErasure(ctx context.Context, run Runner, r *driver.EraseRequest) (whole *erasure, parts []*erasure, err error) {
+	scoped := newCondition()
+	scoped.equal("tenant", r.Tenant)
+	scoped.equal("consumer", r.Consumer)
+	all := scoped.clone()
+	all.messageKeys("message_key", r.MessageKey, r.Prefix)
+	whole = newErasure(r, all)
+
+	k := driver.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}
+	if r.Prefix {
+		k.MessageKey = strings.TrimSuffix(k.MessageKey, "|")
+	}
+	if k.MessageKey == "" || !Storable(k.MessageKey) {
+		return whole, []*erasure{newErasure(r, all)}, nil
+	}
+	if err := d.narrow(ctx, run, scoped, k, r.Prefix, keyedTables...); err != nil {
+		return nil, nil, err
+	}
+	exact := scoped.clone()
+	exact.messageKey("message_key", k.MessageKey)
+	parts = []*erasure{newErasure(r, exact)}
+	if r.Prefix {
+		scoped.keyRange(k.MessageKey+"|", k.MessageKey+"}")
+		parts = append(parts, newErasure(r, scoped))
+	}
+	return whole, parts, nil
+}
+
+func newErasure(r *driver.EraseRequest, where *condition) *erasure {
+	e := &erasure{EraseRequest: *r, where: *where, keys: `not ` + inProgress, steps: stepsAtRest, parked: NotRunning, actions: actionHasKey}
+	if !r.Keys {
+		e.keys += ` and ` + keyHasData
+		e.steps += ` and ` + stepHasData
+		e.parked += ` and p.state <> 'discarded'`
+		e.actions = actionHasData
+	}
+	for _, rows := range []*string{&e.keys, &e.steps, &e.parked, &e.actions} {
+		*rows += ` and ` + where.sql
+	}
+	return e
+}
+
+func (e *erasure) count(table, rows string, n *int) Statement {
+	return statement(`select count(*) from `+table+` where `+rows, e.where.args...).Scan(n)
+}
+
+// older returns e.keys or e.parked, limited to the rows whose time in a column is before e.Before.
+func (e *erasure) older(rows, timeColumn string) *condition {
+	where := e.where.clone()
+	where.sql = rows
+	where.between(timeColumn, time.Time{}, e.Before)
+	return where
+}
+
+func (e *erasure) countOpenCalls(n *int) Statement {
+	return e.count(`@inbox_steps as s`, IsOpenCall+` and `+stepsAtRest+` and `+e.where.sql, n)
+}
+
+func (e *erasure) countBusy(n *int) Statement {
+	return statement(`select (select count(*) from @inbox_parked where `+e.where.sql+` and lease_until > {now} and not `+HasHold+`)
+  + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).Scan(n)
+}
+
+// countOutbox counts unpublished messages. A service without an outbox may lack its table or its privileges.
+func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
+	where := outboxCondition(f)
+	err = run(ctx, statement(`select count(*) from @`+outboxTable(f)+` as o where `+where.sql, where.args...).Scan(&n))
+	denied := sqlstate.Is(err, sqlstate.InsufficientPrivilege)
+	done.OutboxDenied = done.OutboxDenied || denied
+	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
+		return 0, nil
+	}
+	return n, err
+}
+
+// outboxFilters are in the order in which a row passes the tables, so that one that a relay moves meanwhile is found.
+func (e *erasure) outboxFilters() []*driver.OutboxFilter {
+	scheduled := e.OutboxFilter()
+	due := e.OutboxFilter()
+	scheduled.Scheduled = true
+	return []*driver.OutboxFilter{&scheduled, &due}
+}
+
+// countActions counts the actions of operators. readable is false without their table or the privilege to read it.
+func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Erased) (readable bool, err error) {
+	if err = requireVersion(ctx, run, migrations.OnCallVersion); err == nil {
+		err = run(ctx, e.count(`@inbox_actions`, e.actions, &done.Actions))
+	}
+	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
+	if done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// countKeyed counts what e would erase in keyedTables.
+func (e *erasure) countKeyed(ctx context.Context, run Runner) (found driver.Erased, err error) {
+	var keys, replays, starts int
+	counts := []Statement{
+		e.count(`@inbox as i`, e.keys, &keys), e.count(`@inbox_steps as s`, e.steps, &found.Steps),
+		e.count(`@inbox_parked as p`, e.parked, &found.Parked), e.countBusy(&found.Busy), e.countOpenCalls(&found.OpenCalls),
+	}
+	if e.Keys {
+		counts = append(counts, e.count(`@inbox_replays`, e.where.sql, &replays), e.count(`@inbox_starts`, e.where.sql, &starts))
+	}
+	if err := run(ctx, counts...); err != nil {
+		return found, err
+	}
+	found.Results = keys
+	if e.Keys {
+		found.Results = 0
+		found.Keys = cmp.Or(keys, max(found.Steps, replays, starts))
+	}
+	return found, nil
+}
+
+// addKeyed adds the result of a part.
+func addKeyed(sum *driver.Erased, part driver.Erased) {
+	sum.Results += part.Results
+	sum.Keys += part.Keys
+	sum.Parked += part.Parked
+	sum.Steps += part.Steps
+	sum.Busy += part.Busy
+	sum.OpenCalls += part.OpenCalls
+	sum.Left = sum.Left || part.Left
+}
+
+// CountErasable returns what Erase would report over all its calls, without r.Before. It changes nothing.
+func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.EraseRequest) (found driver.Erased, err error) {
+	e, parts, err := d.planErasure(ctx, run, r)
+	if err != nil {
+		return found, err
+	}
+	for _, part := range parts {
+		counted, err := part.countKeyed(ctx, run)
+		if err != nil {
+			return found, err
+		}
+		addKeyed(&found, counted)
+	}
+	for _, f := range e.outboxFilters() {
+		n, err := e.countOutbox(ctx, run, f, &found)
+		found.Outbox += n
+		if err != nil {
+			return found, err
+		}
+	}
+	_, err = e.countActions(ctx, run, &found)
+	return found, err
+}
+
+// SelectsKeys reports whether r covers a key that was handled after a time, which may be zero. The key need not hold anything to erase.
+func (d *Dialect) SelectsKeys(ctx context.Context, run Runner, r *driver.EraseRequest, after time.Time) (bool, error) {
+	_, parts, err := d.planErasure(ctx, run, r)
+	if err != nil {
+		return false, err
+	}
+	for _, part := range parts {
+		if !after.IsZero() {
+			part.where.between("i.processed_at", after.Add(time.Microsecond), time.Time{})
+		}
+		if found, err := exists(ctx, run, `from @inbox as i where `+part.where.sql, part.where.args...); found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
+// Erase implements [driver.Eraser].
+func (s *Store) Erase(ctx context.Context, r driver.EraseRequest) (done driver.Erased, err error) {
+	err = s.db.Call(ctx, "erase", func(ctx context.Context) error {
+		if err := r.Validate(); err != nil {
+			return err
+		}
+		whole, parts, err := s.db.Dialect().planErasure(ctx, s.db.Read, &r)
+		if err != nil {
+			return err
+		}
+		done = driver.Erased{}
+		for _, part := range parts {
+			part.Limit -= max(done.Results, done.Keys, done.Parked)
+			if part.Limit < 1 {
+				done.Left = true
+				break
+			}
+			erased, err := s.eraseKeyed(ctx, part)
+			addKeyed(&done, erased)
+			if err != nil {
+				return err
+			}
+		}
+		if err := s.eraseOutbox(ctx, whole, &done); err != nil {
+			return err
+		}
+		return s.eraseActions(ctx, whole, &done)
+	})
+	return done, err
+}
+
+// eraseKeyed erases a part in keyedTables.
+func (s *Store) eraseKeyed(ctx context.Context, e *erasure) (done driver.Erased, err error) {
+	if err := s.db.Read(ctx, e.countOpenCalls(&done.OpenCalls)); err != nil {
+		return done, err
+	}
+	// Parked messages come first, so that none of them runs and stores a result afterwards.
+	if err := s.eraseParked(ctx, e, &done); err != nil {
+		return done, err
+	}
+	// Leases are counted before and after the keys are erased, because one can end or begin meanwhile.
+	if err := s.db.Read(ctx, e.countBusy(&done.Busy)); err != nil || done.Left {
+		return done, err
+	}
+	unparked, skipped, err := e.withoutParked(ctx, s.db.Read)
+	if err != nil {
+		return done, err
+	}
+	keys := s.eraseResults
+	if e.Keys {
+		keys = s.deleteKeys
+	}
+	for _, erase := range []func(context.Context, *erasure, *driver.Erased) error{s.eraseMarkers, keys} {
+		if err := erase(ctx, unparked, &done); err != nil {
+			return done, err
+		}
+	}
+	if done.Left || done.Results == e.Limit {
+		done.Left = true
+		return done, nil
+	}
+	var busy int
+	err = s.db.Read(ctx, e.countBusy(&busy))
+	done.Busy = max(done.Busy, busy)
+	done.Left = skipped && done.Busy == 0
+	return done, err
+}
+
+// withoutParked returns e without the keys whose parked messages can still run. A pipeline would repeat the steps
+// that were deleted. skipped reports that e selects one of those messages. The keys are listed because Citus cannot
+// join inbox_parked in a write.
+func (e *erasure) withoutParked(ctx context.Context, run Runner) (rest *erasure, skipped bool, err error) {
+	var keys []string
+	parked := statement(`select message_key, parked_at from @inbox_parked where state <> 'discarded' and `+e.where.sql, e.where.args...)
+	err = run(ctx, parked.Each(func(rows Rows) error {
+		var key string
+		var at time.Time
+		err := rows.Scan(&key, (*column.Time)(&at))
+		keys = append(keys, key)
+		skipped = skipped || e.Before.IsZero() || at.Before(e.Before)
+		return err
+	}))
+	where := e.where.clone()
+	if len(keys) > 0 {
+		where.and(`not (message_key {in-texts ` + where.arg(TextList(keys)) + `})`)
+	}
+	return newErasure(&e.EraseRequest, where), skipped, err
+}
+
+// eraseParked discards parked messages. With e.Keys it also deletes their rows.
+func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased) error {
+	where := e.older(e.parked, "p.parked_at")
+	sql := `select p.id from @inbox_parked as p where ` + where.sql + ` order by p.id limit ` + where.arg(e.Limit)
+	ids, err := Query(ctx, s.db.Read, statement(sql, where.args...), func(id *int64) []any { return []any{id} })
+	if err != nil || len(ids) == 0 {
+		return err
+	}
+	done.Left = len(ids) == e.Limit // A consumer can take some of them before the discard.
+	if err = s.write(ctx, DiscardRows(ids, e.Note, &done.Parked)...); err == nil && e.Keys {
+		done.Parked, err = s.update(ctx, `delete from @inbox_parked as p {force-index primary} where id {in-ids $1} and state = 'discarded'`, IDList(ids))
+	}
+	return err
+}
+
+// eraseOutbox deletes unpublished messages. A role that sees matching rows and cannot delete them gets an error.
+func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased) error {
+	for _, f := range e.outboxFilters() {
+		n, err := e.countOutbox(ctx, s.db.Read, f, done)
+		if n > 0 {
+			where := outboxCondition(f)
+			where.between("o.created_at", time.Time{}, e.Before)
+			discard := changeOutbox(f, "", where, e.Limit)
+			n, err = s.count(ctx, discard.With(where.args...))
+		}
+		if err != nil {
+			return err
+		}
+		done.Outbox = done.Outbox + n
+		done.Left = done.Left || n == e.Limit
+	}
+	return nil
+}
+
+// eraseActions erases the message data in the records of operators' actions. It also clears the running keys of all
+// instances; a live one reports its own again.
+func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erased) error {
+	readable, err := e.countActions(ctx, s.db.Read, done)
+	if !readable {
+		return err
+	}
+	change := `update @inbox_actions set error = '', original = null where `
+	if e.Keys {
+		change = `delete from @inbox_actions where `
+	}
+	if done.Actions > 0 {
+		if done.Actions, err = s.update(ctx, change+e.actions, e.where.args...); err != nil {
+			return err
+		}
+	}
+	_, err = s.update(ctx, `update @inbox_instances set running = '[]' where running <> '[]'`)
+	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
+	if done.ActionsDenied {
+		return nil
+	}
+	return err
+}
+
+// eraseMarkers erases the rows that the next keys to be erased have under their previous keys. They hold a copy of the
+// result, and are not counted.
+func (s *Store) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased) error {
+	if e.MessageKey == "" {
+		return nil // The alias rows have the same tenant.
+	}
+	where := e.older(e.keys, "i.processed_at")
+	labelled := `select i.tenant, i.consumer, i.message_key, i.worker from @inbox as i where ` + where.sql +
+		` and {strpos i.worker, ` + where.arg(column.KeyChangeStart) + `} > 0 order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	rows, err := Query(ctx, s.db.Read, statement(labelled, where.args...), func(r *driver.Record) []any {
+		return []any{&r.Tenant, &r.Consumer, &r.MessageKey, &r.Worker}
+	})
+	if err != nil {
+		return err
+	}
+	change := Change{Table: "inbox", As: "i", Where: IsKey + ` and {strpos i.worker, $4} > 0`}
+	if !e.Keys {
+		change.Set = `result = null, result_meta = null`
+	}
+	for _, row := range rows {
+		key, label, ok := column.AliasOf(row.MessageKey, row.Worker)
+		if !ok || e.selects(key) {
+			continue
+		}
+		if _, err := s.count(ctx, change.With(row.Tenant, row.Consumer, key, label)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// selects reports whether the request's prefix covers a key, whose row is then erased and counted like any other.
+func (e *erasure) selects(key string) bool {
+	return e.Prefix && strings.HasPrefix(key+"|", strings.TrimSuffix(e.MessageKey, "|")+"|")
+}
+
+// changeKeys returns the statement that applies a Change.Set to up to e.Limit rows of inbox.
+func (e *erasure) changeKeys(set string) Statement {
+	where := e.older(e.keys, "i.processed_at")
+	order := `order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	return Change{Table: "inbox", As: "i", Where: where.sql, Order: order, Lock: "lock-across", Route: where.sql, Set: set}.With(where.args...)
+}
+
+// eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.
+func (s *Store) eraseResults(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
+	if done.Results, err = s.count(ctx, e.changeKeys(`result = null, result_meta = null`)); err != nil {
+		return err
+	}
+	if done.Steps, err = s.update(ctx, `update @inbox_steps as s set request = null, result = null, error = '' where `+e.steps, e.where.args...); err != nil {
+		return err
+	}
+	_, err = s.update(ctx, `update @inbox_parked set lane = {empty} where state = 'discarded' and lane <> {empty} and `+e.where.sql, e.where.args...)
+	return err
+}
+
+// keepHiddenHorizons raises the horizons for the rows that the next keys to be deleted stand in for.
+func (s *Store) keepHiddenHorizons(ctx context.Context, e *erasure) error {
+	where := e.older(e.keys, "i.processed_at")
+	rows := `from @inbox as i where ` + where.sql + ` order by i.tenant, i.consumer, i.message_key limit ` + where.arg(e.Limit)
+	var lost []driver.Horizon
+	if err := s.db.Read(ctx, HiddenHorizons(&lost, rows, where.args...)); err != nil || len(lost) == 0 {
+		return err
+	}
+	return s.write(ctx, KeepHorizons(lost)...)
+}
+
+// deleteRuns deletes keys and steps, and stores the notices of unfinished runs, in one transaction.
+func (s *Store) deleteRuns(ctx context.Context, e *erasure) (keys, steps int, err error) {
+	const isUnfinished = `exists (select 1 from @inbox as i
+  where i.tenant = s.tenant and i.consumer = s.consumer and i.message_key = s.message_key and i.status = 'processing')`
+	selected := `from @inbox_steps as s where ` + e.steps
+	err = Retry(ctx, func() error {
+		return s.db.Transact(ctx, func(run Runner) error {
+			notices, err := s.db.Dialect().NoticesOf(ctx, run, statement(selected+` and `+isUnfinished, e.where.args...))
+			if err != nil {
+				return err
+			}
+			return run(ctx, append(notices, e.changeKeys("").Count(&keys), statement(`delete `+selected, e.where.args...).Count(&steps))...)
+		})
+	})
+	if err != nil {
+		return 0, 0, err
+	}
+	return keys, steps, nil
+}
+
+// deleteKeys deletes keys with their steps, duplicate counts and crash marks.
+func (s *Store) deleteKeys(ctx context.Context, e *erasure, done *driver.Erased) (err error) {
+	if err := s.keepHiddenHorizons(ctx, e); err != nil {
+		return err
+	}
+	if done.Keys, done.Steps, err = s.deleteRuns(ctx, e); err != nil {
+		return err
+	}
+	done.Left = done.Keys == e.Limit
+	others := done.Steps
+	for _, table := range []string{`@inbox_replays`, `@inbox_starts`} {
+		deleted, err := s.update(ctx, `delete from `+table+` where `+e.where.sql, e.where.args...)
+		if err != nil {
+			return err
+		}
+		others = max(others, deleted)
+	}
+	done.Keys = cmp.Or(done.Keys, others)
+	return nil
+}

@@ -1,0 +1,90 @@
+package sqlstore
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+const (
+	peekedKeys = `{list $1 tenant text, consumer text, message_key text, fingerprint text} as t`
+
+	peekRows = `select ` + RowColumns + `, t.n from ` + peekedKeys + `
+{join-inbox i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key {replan}}`
+
+	peekParked = `select p.state, t.n from ` + peekedKeys + `
+{join-parked p.tenant = t.tenant and p.consumer = t.consumer and p.message_key = t.message_key
+  and p.fingerprint = coalesce({unhex t.fingerprint}, {empty}) {replan}}`
+)
+
+// numbered is a value for the nth row of a {list}.
+type numbered[T any] struct {
+	value T
+	n     int
+}
+
+// Peek implements [driver.Peeker].
+func (s *Store) Peek(ctx context.Context, claims []driver.Claim) ([]driver.Entry, error) {
+	if len(claims) == 0 {
+		return nil, nil
+	}
+	return call(ctx, s, "peek", func(ctx context.Context) ([]driver.Entry, error) {
+		entries, expired, err := peekOutcomes(ctx, s.db.Read, claims)
+		if err != nil {
+			return nil, err
+		}
+		var checked []*driver.Claim
+		for i := range claims {
+			if NeedsHorizon(&claims[i], &entries[i]) {
+				checked = append(checked, &claims[i])
+			}
+		}
+		horizons, err := ReadHorizons(ctx, s.db.Read, checked)
+		for i := range claims {
+			horizons.SetBehind(&entries[i], &claims[i], expired[i])
+		}
+		return entries, err
+	})
+}
+
+// peekOutcomes returns the entries without Behind, and by index the horizons of expired rows.
+func peekOutcomes(ctx context.Context, run Runner, claims []driver.Claim) ([]driver.Entry, map[int]*driver.Horizon, error) {
+	entries := make([]driver.Entry, len(claims))
+	for i := range claims {
+		if err := CheckKey(claims[i].Key); err != nil {
+			return nil, nil, fmt.Errorf("claim %d: %w", i, err)
+		}
+		entries[i].Outcome = driver.FirstAttempt
+	}
+	keys := List(claims, func(c driver.Claim) []any { return ClaimKey(&c).Args(hex.EncodeToString(c.Fingerprint)) })
+	var rows []numbered[Row]
+	var parked []numbered[driver.ParkedState]
+	err := run(ctx,
+		collect(statement(peekRows, keys), &rows, func(r *numbered[Row]) []any { return r.value.Dest(&r.n) }),
+		collect(statement(peekParked, keys), &parked, func(p *numbered[driver.ParkedState]) []any { return []any{&p.value, &p.n} }))
+	if err != nil {
+		return nil, nil, err
+	}
+	expired := map[int]*driver.Horizon{}
+	for _, r := range rows {
+		i := r.n - 1
+		row := &r.value
+		row.MessageKey = claims[i].MessageKey
+		switch {
+		case row.Expired:
+			expired[i] = HorizonOf(&row.Record)
+		case row.Status != driver.StatusDone:
+			entries[i].Outcome = driver.InFlight
+		default:
+			entries[i] = row.Entry(&claims[i])
+		}
+	}
+	for _, p := range parked {
+		if e := &entries[p.n-1]; e.Claimed() || e.Outcome == driver.Conflict {
+			*e = driver.Entry{Outcome: ParkedOutcome(p.value)}
+		}
+	}
+	return entries, expired, nil
+}

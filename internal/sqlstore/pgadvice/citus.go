@@ -1,0 +1,182 @@
+package pgadvice
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// cluster is the result of clusterQuery.
+type cluster struct {
+	Coordinator bool         `json:"coordinator"`
+	Workers     int          `json:"workers"`
+	Tables      []tableShape `json:"tables"`
+	// These count the user's distributed tables, by whether they are colocated with table inbox.
+	Colocated  int    `json:"colocated"`
+	Apart      int    `json:"apart"`
+	ApartNames string `json:"apart_names"` // the first few
+}
+
+// tableShape describes how Citus has distributed a table.
+type tableShape struct {
+	Name       string `json:"name"`
+	Kind       string `json:"kind"`
+	Column     string `json:"column"`
+	Group      int    `json:"group"`
+	Replicated bool   `json:"replicated"`
+}
+
+// Values of tableShape.Kind. The others are never right.
+const (
+	ordinary = "not a Citus table"
+	local    = "a Citus local table"
+	hashed   = "distributed"
+)
+
+// namedApart is how many tables a finding names.
+const namedApart = 5
+
+// clusterQuery reads only the coordinator's catalogs. The tables named in $2 are not the user's, in any schema.
+const clusterQuery = tablesHere + `,
+theirs as (select p.logicalrelid::text as name, coalesce(p.colocationid =
+    (select i.colocationid from pg_dist_partition i join here h on h.oid = i.logicalrelid where h.relname = 'inbox'), false) as colocated
+  from pg_dist_partition p join pg_class c on c.oid = p.logicalrelid
+  where (p.partmethod <> 'n' or p.repmodel <> 't' and p.colocationid <> 0) and not c.relispartition
+    and c.relname <> all (string_to_array($2::text, ' ')))
+select json_build_object(
+'coordinator', (select groupid = 0 from pg_dist_local_group),
+'workers', (select count(*) from pg_dist_node where groupid <> 0 and isactive and noderole = 'primary'),
+'colocated', (select count(*) from theirs where colocated),
+'apart', (select count(*) from theirs where not colocated),
+'apart_names', (select string_agg(x.name, ', ' order by x.name) from (select name from theirs where not colocated order by name limit $3::integer) x),
+'tables', (select json_agg(json_build_object('name', h.relname, 'group', p.colocationid,
+    'kind', case when p.partmethod is null then '` + ordinary + `' when p.partmethod = 'h' then '` + hashed + `'
+      when p.partmethod <> 'n' then 'not distributed by hash' when p.repmodel = 't' then 'a reference table'
+      when p.colocationid = 0 then '` + local + `' else 'a single shard' end,
+    'column', case p.partmethod when 'h' then column_to_column_name(p.logicalrelid, p.partkey) end,
+    'replicated', exists (select from pg_dist_shard s join pg_dist_placement x using (shardid)
+      where s.logicalrelid = h.oid group by s.shardid having count(*) > 1)) order by h.relname)
+  from here h left join pg_dist_partition p on p.logicalrelid = h.oid)
+)::text`
+
+// aboutCitus checks a database that has the extension.
+func aboutCitus(ctx context.Context, s Session, f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) (Findings, error) {
+	var c cluster
+	if err := scanJSON(ctx, s, clusterQuery, []any{store.Schema, strings.Join(store.Distributed, " "), namedApart}, &c); err != nil {
+		return unchecked(ctx, "tables", err)
+	}
+	var l Findings
+	l.Add(!c.Coordinator, driver.SeverityError, "citus_node", "pg_dist_local_group", "worker",
+		"This node is a Citus worker. Several of the inbox's tables exist only on the coordinator.", "Connect to the coordinator.")
+	if !c.Coordinator {
+		return l, nil
+	}
+	sharded := slices.ContainsFunc(c.Tables, func(t tableShape) bool { return t.Kind == hashed && slices.Contains(store.Distributed, t.Name) })
+	state := "not distributed"
+	if sharded {
+		state = "distributed"
+	}
+	l.Add(true, driver.SeverityInfo, "citus", "citus", fmt.Sprintf("version %s, workers: %d", f.Citus, c.Workers),
+		"This is the coordinator of a Citus cluster, and the inbox is "+state+".", "See docs/scaling.md.")
+	l = slices.Concat(l, aboutShapes(&c, store, sharded), aboutColocation(&c, sharded))
+	nothingDistributed := !sharded && c.Apart == 0
+	if c.Workers == 0 || nothingDistributed || pooler.Refuses {
+		return l, nil
+	}
+	workers, err := aboutWorkers(ctx, s, r)
+	return append(l, workers...), err
+}
+
+func scanJSON(ctx context.Context, s Session, query string, args []any, into any) error {
+	var text string
+	if err := s.Scan(ctx, query, args, &text); err != nil {
+		return err
+	}
+	if err := json.Unmarshal([]byte(text), into); err != nil {
+		return fmt.Errorf("read the settings of Citus: %w", err)
+	}
+	return nil
+}
+
+// unchecked turns an error that the server sent, such as a missing privilege or a timeout, into a finding.
+func unchecked(ctx context.Context, what string, err error) (Findings, error) {
+	if ctx.Err() != nil || sqlstate.Of(err) == "" {
+		return nil, err
+	}
+	var l Findings
+	l.Add(true, driver.SeverityWarning, "citus_unchecked", "citus "+what, err,
+		"The "+what+" of this Citus cluster were not checked.",
+		"After a timeout, look for a worker that does not answer: select * from citus_check_cluster_node_health(). Otherwise see the error.")
+	return l, nil
+}
+
+const distributeCommand = "ackafter migrate distribute --colocate-with TABLE"
+
+// aboutShapes reports tables that are not as migrate.Distribute leaves them, or as the migrations do.
+func aboutShapes(c *cluster, store *Store, sharded bool) Findings {
+	var l Findings
+	var first *tableShape
+	for i := range c.Tables {
+		t := &c.Tables[i]
+		undo := "select undistribute_table('" + t.Name + "', cascade_via_foreign_keys => true)"
+		redo := "Stop the consumers, run " + undo + ", and then " + distributeCommand + "."
+		wrong := func(applies bool, value, advice string) {
+			l.Add(applies, driver.SeverityError, "citus_tables", t.Name, value,
+				"The stores' statements do not work with this table as it is on Citus: they can fail, or commit apart from the handler's writes.", advice)
+		}
+		perKey := slices.Contains(store.Distributed, t.Name)
+		guard := t.Name == "inbox_guard" || t.Name == "inbox_guard_target"
+		switch {
+		case !perKey && !guard:
+			ours := tables.Named(t.Name).Name != ""
+			wrong(ours && t.Kind != ordinary, t.Kind, "It must be an ordinary table of the coordinator: "+undo+".")
+		case t.Kind == ordinary:
+			wrong(sharded, t.Kind, "Stop the consumers and run "+distributeCommand+".")
+		case guard:
+			wrong(t.Kind != local, t.Kind, redo)
+		case t.Kind != hashed:
+			wrong(true, t.Kind, redo)
+		case t.Column != "tenant":
+			wrong(true, "distributed by "+t.Column, redo)
+		case t.Replicated:
+			wrong(true, "replicated", redo)
+		case first == nil:
+			first = t
+		default:
+			wrong(t.Group != first.Group, "not colocated with "+first.Name, "Stop the consumers and run "+distributeCommand+".")
+		}
+	}
+	return l
+}
+
+// aboutColocation compares table inbox with the user's tables.
+func aboutColocation(c *cluster, sharded bool) Findings {
+	var l Findings
+	i := slices.IndexFunc(c.Tables, func(t tableShape) bool { return t.Name == "inbox" })
+	if i < 0 {
+		return nil // Store.Check reports a missing table.
+	}
+	names := c.ApartNames
+	if c.Apart > namedApart {
+		names += fmt.Sprintf(" and %d more", c.Apart-namedApart)
+	}
+	l.Add(!sharded && c.Apart > 0, driver.SeverityWarning, "citus_undistributed", "inbox", "not distributed, unlike "+names,
+		"If a handler writes to one worker, Citus commits there first and then the claim, without two-phase commit. If the coordinator crashes in between, the message runs again.",
+		"Stop the consumers and run "+distributeCommand+".")
+	if c.Tables[i].Kind != hashed {
+		return l
+	}
+	l.Add(c.Colocated == 0, driver.SeverityWarning, "citus_colocation", "inbox", "colocated with none of your tables",
+		"A handler's writes and its claim are usually on different nodes, so messages need a two-phase commit, which the coordinator records.",
+		"Distribute your tables by tenant. Then stop the consumers and run "+distributeCommand+".")
+	l.Add(c.Colocated > 0 && c.Apart > 0, driver.SeverityInfo, "citus_colocation", "inbox", "not colocated with "+names,
+		"A message whose handler writes to these tables usually needs a two-phase commit.",
+		"Nothing, unless handlers write to them. Then distribute them by a text column, colocated with the inbox: see docs/scaling.md.")
+	return l
+}

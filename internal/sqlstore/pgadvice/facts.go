@@ -1,0 +1,255 @@
+// Package pgadvice checks the settings of a PostgreSQL server and connection for both stores. It
+// imports no database driver.
+package pgadvice
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/sqlstate"
+)
+
+// Session is one connection to the server.
+type Session interface {
+	Scanner
+	// Within calls do in a transaction, which is rolled back.
+	Within(ctx context.Context, do func() error) error
+}
+
+// Scanner is the part of a Session that the checks for every database need.
+type Scanner interface {
+	// Scan runs a query for one row, with parameters as $1.
+	Scan(ctx context.Context, sql string, args []any, dest ...any) error
+}
+
+// Store describes the store that requests the advice.
+type Store struct {
+	// Schema holds the tables. If it is empty, search_path finds them.
+	Schema string
+	// Expand is the store's sqlstore.Dialect.Expand.
+	Expand func(template string) string
+	// Distributed is migrate.Distributed.
+	Distributed []string
+	// PoolSize is the maximum number of connections; 0 if unlimited.
+	PoolSize int
+	// MaxIdle is how long the pool keeps an idle connection; 0 if unknown.
+	MaxIdle time.Duration
+	// Isolated is true if the store sets an isolation level.
+	Isolated bool
+	// BoundsIdle is true if the store sets idle_in_transaction_session_timeout for its transactions
+	// even when handlers have no timeout.
+	BoundsIdle bool
+	// Now is this process's clock. Nil means time.Now.
+	Now func() time.Time
+}
+
+// facts is the result of factsQuery.
+type facts struct {
+	Version        int          `json:"version"`
+	Recovery       bool         `json:"recovery"`
+	ReadOnly       string       `json:"read_only"`
+	Durability     string       `json:"durability"`
+	Fsync          string       `json:"fsync"`
+	FullPageWrites string       `json:"full_page_writes"`
+	StandbyNames   string       `json:"standby_names"`
+	SeesStandbys   bool         `json:"sees_standbys"`
+	Standbys       int          `json:"standbys"`
+	Isolation      string       `json:"isolation"`
+	Role           string       `json:"role"`
+	Autovacuum     string       `json:"autovacuum"`
+	TrackCounts    string       `json:"track_counts"`
+	Connections    int          `json:"connections"`
+	RoleLimit      int          `json:"role_limit"`
+	DatabaseLimit  int          `json:"database_limit"`
+	Now            int64        `json:"now"` // microseconds since 1970
+	GuardTriggers  int          `json:"guards"`
+	Idle           int64        `json:"idle"` // this and the following timeouts are in milliseconds
+	IdleSession    int64        `json:"idle_session"`
+	Statement      int64        `json:"statement"`
+	Lock           int64        `json:"lock"`
+	Transaction    int64        `json:"transaction"`
+	Tables         []tableFacts `json:"tables"`
+	SearchPath     string       `json:"search_path"`
+	Product        string       `json:"product"` // the result of version()
+	Citus          string       `json:"citus"`   // the version of the extension; empty without it
+
+	clockOff time.Duration
+}
+
+// serverFacts are the names and values of the facts that a Citus worker has too. They need timeouts in FROM.
+const serverFacts = `'version', current_setting('server_version_num')::integer,
+'recovery', pg_is_in_recovery(),
+'read_only', current_setting('default_transaction_read_only'),
+'durability', current_setting('synchronous_commit'),
+'fsync', current_setting('fsync'),
+'full_page_writes', current_setting('full_page_writes'),
+'standby_names', current_setting('synchronous_standby_names'),
+'sees_standbys', pg_has_role(current_user, 'pg_read_all_stats', 'usage'),
+'standbys', (select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')),
+'autovacuum', current_setting('autovacuum'),
+'track_counts', current_setting('track_counts'),
+'now', (extract(epoch from clock_timestamp()) * 1000000)::bigint,
+'idle', s.idle, 'idle_session', s.idle_session, 'statement', s.statement, 'lock', s.lock, 'transaction', s.transaction`
+
+const timeouts = `(select
+  max(setting::bigint) filter (where name = 'idle_in_transaction_session_timeout') as idle,
+  max(setting::bigint) filter (where name = 'idle_session_timeout') as idle_session,
+  max(setting::bigint) filter (where name = 'statement_timeout') as statement,
+  max(setting::bigint) filter (where name = 'lock_timeout') as lock,
+  coalesce(max(setting::bigint) filter (where name = 'transaction_timeout'), 0) as transaction
+  from pg_settings where name in ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'statement_timeout',
+    'lock_timeout', 'transaction_timeout')) s`
+
+// factsQuery reads the facts in one statement.
+var factsQuery = tablesHere + `
+select json_build_object(` + serverFacts + `,
+'product', version(),
+'citus', (select extversion from pg_extension where extname = 'citus'),
+'isolation', current_setting('default_transaction_isolation'),
+'role', current_setting('session_replication_role'),
+'connections', current_setting('max_connections')::integer - case when r.rolsuper then 0 else
+  current_setting('superuser_reserved_connections')::integer + coalesce(current_setting('reserved_connections', true)::integer, 0) end,
+'role_limit', case when r.rolsuper then -1 else r.rolconnlimit end,
+'database_limit', case when r.rolsuper then -1 else d.datconnlimit end,
+'guards', (select count(*) from pg_trigger g where g.tgrelid = (select c.oid from here c where c.relname = 'inbox_guard')
+  and g.tgisinternal and g.tginitdeferred and g.tgenabled in ('O', 'A')),
+'search_path', array_to_string(current_schemas(false), ', '),
+'tables', ` + tablesFacts + `
+)::text
+from pg_roles r, pg_database d, ` + timeouts + `
+where r.rolname = session_user and d.datname = current_database()`
+
+// Advise reads the server's settings through s and returns the findings. pooler is the result of
+// FindPooler.
+func Advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
+	found, err := advise(ctx, s, store, r, pooler)
+	if err != nil && pooler.Mixes && ctx.Err() == nil {
+		// A pooler that mixes prepared statements can fail any query, so its finding is the likely cause.
+		return aboutPooler(pooler), nil
+	}
+	isRestricted := slices.ContainsFunc(found, func(f driver.Finding) bool { return f.Code == health.RowSecurityCode })
+	if isRestricted && sqlstate.Of(err) != "" && ctx.Err() == nil {
+		return found, nil // So can a policy, for example one that reads a setting which this session lacks.
+	}
+	return found, err
+}
+
+func advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
+	f, err := gather(ctx, s, &store)
+	if err != nil {
+		return ExplainFailure(ctx, s, err)
+	}
+	if found := aboutProduct(f.Product); len(found) > 0 {
+		return found, nil // Its settings do not mean what PostgreSQL's do.
+	}
+	if err := f.dropUnused(ctx, s, &store); err != nil {
+		return nil, err
+	}
+	found, err := advisePostgres(ctx, s, f, &store, r, pooler)
+	if err == nil && f.Citus != "" {
+		var cluster []driver.Finding
+		cluster, err = aboutCitus(ctx, s, f, &store, r, pooler)
+		found = append(found, cluster...)
+	}
+	// On Citus the outbox is on the workers.
+	if err != nil || !f.readable("inbox_parked") || slices.ContainsFunc(found, func(f driver.Finding) bool { return f.Code == workerUnreachable }) {
+		return found, err
+	}
+	unpublished, err := Unpublished(ctx, s, store.Expand, postgresHasOutbox, r)
+	return append(found, unpublished...), err
+}
+
+func advisePostgres(ctx context.Context, s Session, f *facts, store *Store, r driver.AdviceRequest, pooler Pooler) ([]driver.Finding, error) {
+	found := judge(f, store, r, pooler)
+	holder, err := aboutHolder(ctx, s, f, store, r)
+	if err != nil {
+		return found, err
+	}
+	found = append(found, holder...)
+	if f.readable("inbox_consumers") && f.readable("inbox_runs") && f.readable("inbox_horizons") {
+		renamed, err := Renamed(ctx, s, store.Expand, r)
+		if err != nil {
+			return found, err
+		}
+		found = append(found, renamed...)
+	}
+	if !f.readable("inbox_parked") {
+		return found, nil
+	}
+	overdue, err := Overdue(ctx, s, store.Expand, r)
+	return append(found, overdue...), err
+}
+
+func gather(ctx context.Context, s Session, store *Store) (*facts, error) {
+	now := store.Now
+	if now == nil {
+		now = time.Now
+	}
+	var text string
+	before := now()
+	if err := s.Scan(ctx, factsQuery, []any{store.Schema}, &text); err != nil {
+		return nil, err
+	}
+	after := now()
+	f := new(facts)
+	if err := json.Unmarshal([]byte(text), f); err != nil {
+		return nil, fmt.Errorf("read the settings: %w", err)
+	}
+	f.compareClock(before, after)
+	return f, nil
+}
+
+// compareClock sets clockOff. The server read its clock between before and after.
+func (f *facts) compareClock(before, after time.Time) {
+	switch at := time.UnixMicro(f.Now); {
+	case at.Before(before):
+		f.clockOff = at.Sub(before)
+	case at.After(after):
+		f.clockOff = at.Sub(after)
+	}
+}
+
+// Pooler describes a connection pooler between this process and the server.
+type Pooler struct {
+	// Shares means transaction mode: clients take turns on a server connection. Refuses means
+	// statement mode, which rejects transactions. Mixes means that it loses prepared statements.
+	Present, Shares, Refuses, Mixes bool
+	// Mode names the driver's query mode in findings. It may be empty.
+	Mode string
+}
+
+const backend = "select pg_backend_pid()"
+
+// FindPooler detects a pooler with two open connections, which must send statements as the store does.
+// Unless a pooler shares connections, each keeps its own backend. It may miss a busy pooler, but never
+// reports a false one.
+func FindPooler(ctx context.Context, a, b Session) (p Pooler, err error) {
+	var first, other, second int
+	err = a.Scan(ctx, backend, nil, &first)
+	if err == nil {
+		err = b.Within(ctx, func() error {
+			// If b has got the backend of a, the pooler may have no other, and a would wait for b.
+			if err := b.Scan(ctx, backend, nil, &other); err != nil || other == first {
+				return err
+			}
+			return a.Scan(ctx, backend, nil, &second)
+		})
+	}
+	switch sqlstate.Of(err) {
+	case sqlstate.UndefinedStatement, sqlstate.DuplicateStatement:
+		return Pooler{Present: true, Shares: true, Mixes: true}, nil
+	case sqlstate.ProtocolViolation:
+		return Pooler{Present: true, Shares: true, Refuses: true}, nil
+	}
+	if err != nil {
+		return Pooler{}, err
+	}
+	p.Shares = first == other || first != second
+	p.Present = p.Shares
+	return p, nil
+}

@@ -1,0 +1,83 @@
+package pgsql
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/driver"
+)
+
+// AppendClaim appends Claim with its arguments as literals, because a text of several statements can have
+// no parameters. An argument is nil, a bool, a string, a []byte, an int64, an *int64 or a time.Time.
+func (s *Single) AppendClaim(sql []byte, args []any) ([]byte, error) {
+	sql = append(append(sql, s.insert...), '(')
+	for _, arg := range args[:claimArgs-1] {
+		var err error
+		if sql, err = appendLiteral(sql, arg); err != nil {
+			return nil, err
+		}
+		sql = append(sql, ", "...)
+	}
+	retention, ok := args[claimArgs-1].(*int64)
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("the retention is a %T", args[claimArgs-1])
+	case retention == nil:
+		return append(sql, "null)"+onConflict...), nil
+	}
+	sql = strconv.AppendInt(append(sql, "clock_timestamp() + interval '"...), *retention, 10)
+	return append(sql, " microseconds')"+onConflict...), nil
+}
+
+// DeleteKey returns the statement, with its semicolon, that deletes a key in its stored form.
+func (s *Single) DeleteKey(k driver.Key) string {
+	sql := appendText([]byte("delete from "+s.prefix+"inbox where tenant = "), k.Tenant)
+	sql = appendText(append(sql, " and consumer = "...), k.Consumer)
+	sql = appendText(append(sql, " and message_key = "...), k.MessageKey)
+	return string(sql) + ";"
+}
+
+func appendLiteral(sql []byte, value any) ([]byte, error) {
+	switch v := value.(type) {
+	case nil:
+	case bool:
+		return strconv.AppendBool(sql, v), nil
+	case string:
+		return appendText(sql, v), nil
+	case []byte:
+		return appendBytes(sql, v), nil
+	case int64:
+		return appendInt(sql, v), nil
+	case *int64:
+		if v != nil {
+			return appendInt(sql, *v), nil
+		}
+	case time.Time:
+		return v.UTC().AppendFormat(sql, "'2006-01-02 15:04:05.000000Z'"), nil
+	default:
+		return nil, fmt.Errorf("a %T has no literal", value)
+	}
+	return append(sql, "null"...), nil
+}
+
+// appendText escapes nothing, because the meaning of escapes depends on the session's settings. It sends a text
+// with any special character in hex, and has the server convert it as it would convert a parameter.
+func appendText(sql []byte, text string) []byte {
+	special := func(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune(`'\$?;`, r) }
+	if strings.ContainsFunc(text, special) {
+		return append(appendBytes(append(sql, "convert_from("...), []byte(text)), ", pg_client_encoding())"...)
+	}
+	return append(append(append(sql, '\''), text...), '\'')
+}
+
+func appendBytes(sql, b []byte) []byte {
+	return append(hex.AppendEncode(append(sql, `E'\\x`...), b), '\'')
+}
+
+// appendInt quotes the number, so that it gets the type of its column without a cast.
+func appendInt(sql []byte, n int64) []byte {
+	return append(strconv.AppendInt(append(sql, '\''), n, 10), '\'')
+}
