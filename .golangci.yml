@@ -168,6 +168,6 @@ linters:
         linters: [gosec]
         text: "G115: integer overflow conversion (byte -> int8|uint16 -> int16|uint32 -> int32|uint64 -> int64|int16 -> uint16|int32 -> uint32|int64 -> uint64)"
       # A test says what it checks; its functions are not an API.
-      - path: (_test\.go$|^integration_test/kit/)
+      - path: (_test\.go$|^integration_test/kit/|^internal/testutil/blankstore/)
         linters: [revive]
         text: ^exported

@@ -45,7 +45,7 @@ func (a *App[Tx]) ConsumeBulk(name string, open Opener, key keyfunc.Func, handle
 
 // Pipeline is Consume for a handler that calls other services in steps, see pipeline.New.
 func (a *App[Tx]) Pipeline(name string, open Opener, key keyfunc.Func, handler pipeline.Handler[Tx], cfg *pipeline.Config) {
-	store, ok := a.store.(pipeline.Store[Tx])
+	store, ok := a.store.(inbox.Store[Tx])
 	if !ok {
 		a.addConsumer(name, open, nil, fmt.Errorf("the store %T is no pipeline.Store", a.store))
 		return

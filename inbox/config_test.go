@@ -79,7 +79,6 @@ func TestNewRefuses(t *testing.T) {
 		{"no lease", small, "c", key, write, &inbox.Config{Parking: inbox.Parking{Lease: -1}}, []string{"Parking.Lease"}},
 		{"endless lease", small, "c", key, write, &inbox.Config{Parking: inbox.Parking{Lease: math.MaxInt64}}, []string{"Parking.Lease", "480h"}},
 		{"short dead retention", small, "c", key, write, &inbox.Config{Parking: inbox.Parking{DeadRetention: time.Millisecond}}, []string{"Parking.DeadRetention", "1s"}},
-		{"no store for copies", noCopier{small}, "c", key, write, &inbox.Config{Parking: inbox.Parking{CopyDead: &outlet{}}}, []string{"Parking.CopyDead", "*inbox_test.outlet", "driver.Copier", "noCopier"}},
 		{"nil publisher", small, "c", key, write, &inbox.Config{Parking: inbox.Parking{CopyDead: (*outlet)(nil)}}, []string{"Parking.CopyDead", "outlet", "nil"}},
 		{"not a hook", small, "c", key, write, &inbox.Config{Hooks: []inbox.Hook{3}}, []string{"Hooks[0]", "int"}},
 		{"nil hook", small, "c", key, write, &inbox.Config{Hooks: []inbox.Hook{nil}}, []string{"Hooks[0]"}},

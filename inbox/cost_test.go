@@ -13,33 +13,21 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/blankstore"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // freeStore takes every claim for new and does nothing, so that what is measured is the
 // loop.
-type freeStore struct{}
+type freeStore struct{ blankstore.Store[int] }
 
-func (freeStore) Check(context.Context) error                         { return nil }
-func (freeStore) Register(context.Context, driver.Registration) error { return nil }
-func (freeStore) Classify(error) driver.Class                         { return driver.ClassMessage }
-
-func (freeStore) Begin(_ context.Context, claims []driver.Claim, _ driver.BeginOptions) (driver.Batch[int], error) {
+func (*freeStore) Begin(_ context.Context, claims []driver.Claim, _ driver.BeginOptions) (driver.Batch[int], error) {
 	b := make(freeBatch, len(claims))
 	for i := range b {
 		b[i].Outcome = inbox.FirstAttempt
 	}
 	return b, nil
 }
-
-func (freeStore) Claim(context.Context, int, string, string, ...inbox.ClaimOption) (inbox.Entry, error) {
-	return inbox.Entry{}, nil
-}
-
-func (freeStore) SaveResult(context.Context, int, string, string, []byte, ...inbox.ClaimOption) error {
-	return nil
-}
-func (freeStore) Lookup(context.Context, inbox.Key) (*inbox.Record, error) { return nil, nil }
 
 type freeBatch []inbox.Entry
 
@@ -49,6 +37,10 @@ func (freeBatch) Finish(context.Context, int, bool, []byte) error { return nil }
 func (freeBatch) Park(context.Context, int, driver.Parked) error  { return nil }
 func (freeBatch) Commit(context.Context) error                    { return nil }
 func (freeBatch) Abort()                                          {}
+func (freeBatch) Sealed() bool                                    { return false }
+func (freeBatch) Skipped(int, string)                             {}
+func (freeBatch) TxUnused() bool                                  { return false }
+func (freeBatch) NewFindings() []driver.Finding                   { return nil }
 
 // shelf is a source of deliveries that were made before, of several partitions.
 type shelf struct {
@@ -104,10 +96,10 @@ var loopModes = []struct {
 	open func(*inbox.Config) (*inbox.Consumer[int], error)
 }{
 	{"batch", 42, 50, func(cfg *inbox.Config) (*inbox.Consumer[int], error) {
-		return inbox.New(freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, *inbox.Message) error { return nil }, cfg)
+		return inbox.New(&freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, *inbox.Message) error { return nil }, cfg)
 	}},
 	{"bulk", 9, 500, func(cfg *inbox.Config) (*inbox.Consumer[int], error) {
-		return inbox.NewBulk(freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, []*inbox.Message) error { return nil }, cfg)
+		return inbox.NewBulk(&freeStore{}, "billing", keyfunc.JSON("id"), func(context.Context, int, []*inbox.Message) error { return nil }, cfg)
 	}},
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
@@ -82,11 +81,6 @@ func (s *fakeStore) wanted() (wanted, copied int) {
 		}
 	}
 	return wanted, copied
-}
-
-// noCopier is a store that keeps no track of copies.
-type noCopier struct {
-	inbox.Store[*fakeTx]
 }
 
 // outlet is a publisher that keeps everything, or what refuse lets through.

@@ -239,10 +239,5 @@ func (s *fakeStore) unparked(ctx context.Context, t *testing.T) {
 	}
 }
 
-// noParker is a store that parks for a person only.
-type noParker struct {
-	inbox.Store[*fakeTx]
-}
-
 // begun returns the fingerprint that the open transaction with a key came with.
 func (s *fakeStore) begun(key string) []byte { return s.prints[key] }

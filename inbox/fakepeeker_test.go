@@ -9,13 +9,23 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// peeker is a fakeStore that is a driver.Peeker.
+// peeker notes the calls of Peek.
 type peeker struct {
 	*fakeStore
 	peeks []int // sizes
 }
 
 func (s *peeker) Peek(ctx context.Context, claims []driver.Claim) ([]inbox.Entry, error) {
+	entries, err := s.fakeStore.Peek(ctx, claims)
+	if entries != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.peeks = append(s.peeks, len(claims))
+	}
+	return entries, err
+}
+
+func (s *fakeStore) Peek(ctx context.Context, claims []driver.Claim) ([]inbox.Entry, error) {
 	var keys []string
 	for _, c := range claims {
 		keys = append(keys, c.MessageKey)
@@ -25,18 +35,18 @@ func (s *peeker) Peek(ctx context.Context, claims []driver.Claim) ([]inbox.Entry
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.peeks = append(s.peeks, len(claims))
+	dups := s.dups
 	entries := make([]inbox.Entry, len(claims))
 	for i, c := range claims {
 		if entries[i] = s.entry(c, driver.BeginOptions{}); s.locked[c.Key] {
 			entries[i] = inbox.Entry{Outcome: inbox.InFlight}
 		}
 	}
-	s.dups = 0 // entry counts.
+	s.dups = dups // entry counts.
 	return entries, ctx.Err()
 }
 
-func (s *peeker) KeyDefinition(_ context.Context, consumer string) (string, error) {
+func (s *fakeStore) KeyDefinition(_ context.Context, consumer string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if d, ok := s.consumer[consumer]; ok {

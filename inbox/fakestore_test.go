@@ -11,11 +11,13 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/blankstore"
 )
 
 // fakeStore keeps an inbox in memory with the rules of Store, so that the loop
 // can be tested in a synctest bubble and with faults at every point.
 type fakeStore struct {
+	blankstore.Store[*fakeTx]
 	// fault is asked before each step: "check", "begin", "start", "finish",
 	// "commit" (nothing was committed), "committed" (everything was).
 	fault func(op string, keys []string) error
@@ -88,14 +90,6 @@ func (s *fakeStore) Lookup(_ context.Context, key inbox.Key) (*inbox.Record, err
 		return r, nil
 	}
 	return nil, inbox.ErrNotFound
-}
-
-func (s *fakeStore) Claim(context.Context, *fakeTx, string, string, ...inbox.ClaimOption) (inbox.Entry, error) {
-	return inbox.Entry{}, errors.ErrUnsupported
-}
-
-func (s *fakeStore) SaveResult(context.Context, *fakeTx, string, string, []byte, ...inbox.ClaimOption) error {
-	return errors.ErrUnsupported
 }
 
 func (s *fakeStore) Begin(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*fakeTx], error) {
@@ -171,6 +165,7 @@ func (s *fakeStore) entry(c driver.Claim, o driver.BeginOptions) inbox.Entry {
 }
 
 type fakeBatch struct {
+	blankstore.Notes
 	store    *fakeStore
 	claims   []driver.Claim
 	keys     []string

@@ -45,11 +45,11 @@ const maxCopyError = 500
 // newCopier returns the job that publishes the copies, or nil if this process publishes none.
 func (r *runner[Tx]) newCopier() *job.Copier {
 	c := r.consumer
-	if c.copier == nil || c.cfg.Parking.Poll <= 0 {
+	if c.cfg.Parking.CopyDead == nil || c.cfg.Parking.Poll <= 0 {
 		return nil
 	}
 	return job.NewCopier(job.CopierConfig{
-		Env: r.env(), Store: c.copier, Publish: c.publishCopies, Interval: c.cfg.Parking.Poll, Timeout: c.cfg.AckTimeout,
+		Env: r.env(), Store: c.store, Publish: c.publishCopies, Interval: c.cfg.Parking.Poll, Timeout: c.cfg.AckTimeout,
 		OnRound: func(copied, failed int, err error) {
 			notify(r.workCtx, c.cfg.Hooks, OnDeadCopy.OnDeadCopy, DeadCopyEvent{Consumer: c.name, Copied: copied, Failed: failed, Err: err})
 		},

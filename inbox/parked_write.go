@@ -86,7 +86,7 @@ func (tx *transaction[Tx]) parkedRow(t *task, r *parkRequest) driver.Parked {
 	p := t.parkedRow(r)
 	// A dead letter's copy that itself becomes a dead letter is not copied again, because that could
 	// loop.
-	p.Copy = r.state == driver.ParkedDead && tx.consumer.copier != nil && tx.consumer.copiedFrom(t.message) == 0
+	p.Copy = r.state == driver.ParkedDead && tx.consumer.cfg.Parking.CopyDead != nil && tx.consumer.copiedFrom(t.message) == 0
 	return p
 }
 

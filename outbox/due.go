@@ -34,7 +34,7 @@ func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	var pacer retry.PollPacer
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		started := time.Now()
-		moved, err := r.moveOnce(pacer.Measure(ctx), senders)
+		moved, err := r.moveOnce(ctx, senders, &pacer)
 		switch took := time.Since(started); {
 		case isSetupError(err):
 			delay = max(r.cfg.PollInterval, pauseInterval)
@@ -75,13 +75,13 @@ const (
 )
 
 // moveOnce moves one batch of each destination that has due messages.
-func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender) (moved moveResult, err error) {
+func (r *relay) moveOnce(ctx context.Context, senders map[string]*sender, pacer *retry.PollPacer) (moved moveResult, err error) {
 	pollCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	due, err := r.schedule.PollScheduled(pollCtx, slices.Collect(maps.Keys(senders)))
+	due, err := r.store.PollScheduled(pollCtx, slices.Collect(maps.Keys(senders)), pacer)
 	for _, name := range due {
 		moveCtx, cancel := context.WithTimeout(ctx, statementTimeout)
-		rows, moveErr := r.schedule.MoveScheduled(moveCtx, name, r.cfg.BatchSize)
+		rows, moveErr := r.store.MoveScheduled(moveCtx, name, r.cfg.BatchSize)
 		cancel()
 		err = errors.Join(err, moveErr)
 		if len(rows) == 0 {
@@ -146,7 +146,7 @@ func (s *sender) sendDue(ctx context.Context) error {
 	var rows []driver.OutboxEntry
 	started := time.Now()
 	err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
-		rows, err = s.schedule.ScanLanes(ctx, s.destination, s.due.take(), scanLimit)
+		rows, err = s.store.ScanLanes(ctx, s.destination, s.due.take(), scanLimit)
 		return err
 	})
 	scanTime := time.Since(started)

@@ -29,7 +29,7 @@ const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 
 type handlerStore[Tx any] interface {
 	fullStore[Tx]
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 }
 
 // Each kind of handler fails once after Add, succeeds, and gets a duplicate. It must leave one message.

@@ -86,7 +86,7 @@ func (p *pauses) read(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if p.store == nil || time.Since(p.deniedAt) < sqlstate.DeniedDelay {
+	if time.Since(p.deniedAt) < sqlstate.DeniedDelay {
 		return nil
 	}
 	all, err := p.store.Pauses(ctx, false)

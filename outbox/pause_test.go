@@ -16,6 +16,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -64,12 +65,12 @@ func (s *endlessStore) Pauses(context.Context, bool) ([]driver.Pause, error) {
 
 func (*endlessStore) CheckOutbox(context.Context) error { return nil }
 
-func (s *endlessStore) PollOutbox(_ context.Context, destinations []string) ([]string, error) {
+func (s *endlessStore) PollOutbox(_ context.Context, destinations []string, _ *retry.PollPacer) ([]string, error) {
 	s.others.Add(1)
 	return destinations, nil
 }
 
-func (s *endlessStore) ScanOutbox(_ context.Context, _ string, limit int) ([]driver.OutboxEntry, error) {
+func (s *endlessStore) ScanOutbox(_ context.Context, _ string, limit int, _ *retry.PollPacer) ([]driver.OutboxEntry, error) {
 	s.others.Add(1)
 	rows := make([]driver.OutboxEntry, limit)
 	for i := range rows {

@@ -192,7 +192,7 @@ func TestStaleStatistics(t *testing.T) {
 select $1, $3::bigint * 1000000 + i, '', now(), $3, now() + nullif($3, 0) * interval '1 hour' from generate_series(1, $2) as i`, destination, n, attempts)
 			}
 			sendBatch := func() (rowsRead int) {
-				entries, err := store.ScanOutbox(t.Context(), "orders", 100)
+				entries, err := store.ScanOutbox(t.Context(), "orders", 100, nil)
 				noError(t, err)
 				lease, result := driver.OutboxLease{Destination: "orders", Token: 1, For: time.Hour}, driver.OutboxResult{}
 				batch, err := store.LeaseOutbox(t.Context(), lease, entries)

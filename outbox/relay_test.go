@@ -133,7 +133,7 @@ func TestAnExpiredLeaseIsTakenOver(t *testing.T) {
 	onEveryStore(t, func(t *testing.T, r *rig) {
 		b, p := r.newBox(nil), &topic{}
 		b.add(order("A", "1"), order("A", "2"))
-		entries, err := r.store.ScanOutbox(t.Context(), "orders", 10)
+		entries, err := r.store.ScanOutbox(t.Context(), "orders", 10, nil)
 		noError(t, err)
 		crashed := driver.OutboxLease{Destination: "orders", Token: 7, For: time.Hour}
 		_, err = r.store.LeaseOutbox(t.Context(), crashed, entries)

@@ -61,7 +61,7 @@ type transaction struct {
 }
 
 type fullStore[Tx any] interface {
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
 	driver.OutboxAdmin
 }
 

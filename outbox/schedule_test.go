@@ -199,13 +199,6 @@ func TestScheduleRefusesBadInput(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	o, err := outbox.New(&backlogStore{}, nil)
-	noError(t, err)
-	for _, err := range []error{second(o.Schedule(ctx, 0, time.Now(), order("A", ""))), second(o.Cancel(ctx, 0, "", "id"))} {
-		if !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("a store without a schedule: %v", err)
-		}
-	}
 }
 
 func second[T any](_ T, err error) error { return err }

@@ -83,7 +83,7 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	limit := s.delayed.scanLimit()
 	started := time.Now()
 	if err := s.call(ctx, s.destination, func(ctx context.Context) (err error) {
-		rows, err = s.store.ScanOutbox(s.pacer.Measure(ctx), s.destination, limit)
+		rows, err = s.store.ScanOutbox(ctx, s.destination, limit, &s.pacer)
 		return err
 	}); err != nil {
 		return false, err

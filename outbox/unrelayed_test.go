@@ -14,12 +14,13 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/blankstore"
 	"github.com/ackafter/ackafter/outbox"
 )
 
 // backlogStore only adds and counts.
 type backlogStore struct {
-	driver.OutboxQueue
+	blankstore.Store[int]
 	oldest       time.Time
 	rows, counts atomic.Int64
 }
@@ -167,7 +168,7 @@ func TestAScanOnSQLiteNeedsNoWriteLock(t *testing.T) {
 	b.add(order("A", "refused"), order("A", "held"), order("B", "ready"))
 	r.exec(`update inbox_outbox set attempts = 1, retry_at = 9e15 where id = 1`)
 	noError(t, b.begin().add(t.Context(), order("C", "holds the lock")))
-	if rows, err := r.store.ScanOutbox(t.Context(), "orders", 10); err != nil || len(rows) != 1 || rows[0].ID != 3 {
+	if rows, err := r.store.ScanOutbox(t.Context(), "orders", 10, nil); err != nil || len(rows) != 1 || rows[0].ID != 3 {
 		t.Errorf("rows %v, %v", rows, err)
 	}
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -24,7 +23,7 @@ func (r *rig[Tx]) age(minutes string) {
 	r.Helper()
 	// Citus refuses arithmetic that depends on the session's time zone.
 	older := "%[1]s = (%[1]s at time zone 'utc' - interval '%[2]s minutes') at time zone 'utc'"
-	if s, ok := r.store.(driver.SingleWriter); ok && s.SingleWriter() || strings.HasSuffix(r.Name(), "mysql") {
+	if r.store.SingleWriter() || strings.HasSuffix(r.Name(), "mysql") {
 		older = "%[1]s = %[1]s - %[2]s * 60000000"
 	}
 	r.outside("update inbox_steps set " + fmt.Sprintf(older, "started_at", minutes) + ", " + fmt.Sprintf(older, "finished_at", minutes))

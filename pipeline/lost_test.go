@@ -19,7 +19,7 @@ import (
 // lossy is a store that loses the answer to the first COMMIT of a step. The database commits
 // only when the next transaction under the lease is wanted, or not at all.
 type lossy[Tx any] struct {
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 	commits bool
 	lost    atomic.Bool
 	wanted  chan struct{}
@@ -117,7 +117,7 @@ func afterCommitWithAnswerLost[Tx any](r *rig[Tx]) {
 // blind is a store that commits a step without an answer. With cut it cannot be reached when
 // it is looked whether it did; after that it is well again.
 type blind[Tx any] struct {
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 	cut            bool
 	commits, looks atomic.Int32
 }

@@ -137,7 +137,7 @@ func outlives[Tx any](r *rig[Tx]) {
 
 // unreachable is a store whose transactions for steps cannot begin for a while.
 type unreachable[Tx any] struct {
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 	down bool
 }
 

@@ -16,11 +16,13 @@ import (
 // parkingBatch is a batch of the wrapped store that never starts a handler.
 type parkingBatch[Tx any] struct{ driver.Batch[Tx] }
 
-func (parkingBatch[Tx]) Start(context.Context, int) (*Run[Tx], error) { return nil, errNoTx }
+func (parkingBatch[Tx]) Start(context.Context, int) (*Run[Tx], error) {
+	return nil, errors.New("pipeline: a batch that parks runs no handler")
+}
 
 // beginParking begins a parkingBatch. claims is empty, or has a key that Acquire has just found stored.
 func (s *leasingStore[Tx]) beginParking(ctx context.Context, claims []driver.Claim, o driver.BeginOptions) (driver.Batch[*Run[Tx]], error) {
-	b, err := s.Store.Begin(ctx, claims, o)
+	b, err := s.inner.Begin(ctx, claims, o)
 	if err != nil {
 		return nil, err
 	}

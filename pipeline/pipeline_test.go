@@ -286,7 +286,7 @@ func badConfigs[Tx any](r *rig[Tx]) {
 	handler := func(context.Context, *pipeline.Run[Tx], *inbox.Message) error { return nil }
 	key := keyfunc.JSON("orderId")
 	for _, row := range []struct {
-		store   pipeline.Store[Tx]
+		store   inbox.Store[Tx]
 		name    string
 		handler pipeline.Handler[Tx]
 		cfg     *pipeline.Config

@@ -70,14 +70,14 @@ func isUnused(x *driver.Step, steps []driver.Step) bool {
 //
 // The error wraps inbox.ErrNotFound if the key has expired or has no unfinished run, or if CanResolve rejects step; it then
 // names the open steps. It wraps inbox.ErrInFlight if the run is in progress. A rejection changes nothing.
-func Resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) error {
+func Resolve[Tx any](ctx context.Context, store inbox.Store[Tx], key inbox.Key, step string, o Outcome) error {
 	if err := resolve(ctx, store, key, step, o); err != nil {
 		return fmt.Errorf("pipeline: resolve step %q: %w", step, err)
 	}
 	return nil
 }
 
-func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string, o Outcome) (err error) {
+func resolve[Tx any](ctx context.Context, store inbox.Store[Tx], key inbox.Key, step string, o Outcome) (err error) {
 	if o.Happened && o.Result == nil {
 		o.Result = json.RawMessage("null")
 	}
@@ -135,7 +135,7 @@ func resolve[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step s
 }
 
 // resolvable reads a step that CanResolve accepts.
-func resolvable[Tx any](ctx context.Context, store Store[Tx], key inbox.Key, step string) (driver.Step, error) {
+func resolvable[Tx any](ctx context.Context, store inbox.Store[Tx], key inbox.Key, step string) (driver.Step, error) {
 	steps, err := store.Steps(ctx, key)
 	if err != nil {
 		return driver.Step{}, err

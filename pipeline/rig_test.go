@@ -33,7 +33,7 @@ func TestMain(m *testing.M) { testenv.RunWithoutLeaks(m) }
 // rig is a database with a table of effects, for one test.
 type rig[Tx any] struct {
 	*testing.T
-	store pipeline.Store[Tx]
+	store inbox.Store[Tx]
 	db    *sql.DB // beside the store
 	exec  func(ctx context.Context, tx Tx, sql string) error
 }

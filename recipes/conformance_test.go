@@ -30,7 +30,6 @@ func TestStoreConformance(t *testing.T) {
 			},
 			Isolations:    []string{"read committed", "repeatable read", "serializable"},
 			AbortsOnError: true, PostgreSQL: true, NamesStatement: true, DeadTx: true,
-			Parking: true, Copying: true, Marking: true, Purging: true, EventTimes: true, Recording: true, Peeking: true, Leasing: true,
 		})
 	})
 }

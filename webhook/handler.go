@@ -14,6 +14,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/eventlist"
 	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/health"
@@ -84,7 +85,7 @@ func Handler[Tx any](consumer *inbox.Consumer[Tx], verifier Verifier, cfg *Confi
 	sender.warnOfWeaknesses(c.Logger)
 	receiveList, keyOf := eventlist.Of(consumer)
 	return &endpoint{
-		consumer: consumer, receiveList: receiveList, keyOf: keyOf, responses: health.ResponsesOf(consumer),
+		consumer: consumer, receiveList: receiveList, keyOf: keyOf, storedKeys: eventlist.KeysOf(consumer), responses: health.ResponsesOf(consumer),
 		verifier: verifier, cfg: c, key: Key(), wait: consumer.LockTimeout(), sender: sender, paths: newPathWatch(consumer, &c, sender),
 	}, nil
 }
@@ -97,6 +98,7 @@ type endpoint struct {
 	}
 	receiveList eventlist.Func
 	keyOf       eventlist.KeyFunc
+	storedKeys  driver.KeySampler
 	paths       *pathWatch // nil if no path gets a warning
 	responses   *health.ResponseCounter
 	verifier    Verifier

@@ -18,7 +18,7 @@ func (e *endpoint) warnOfOtherKeys(ctx context.Context, name string, m *broker.M
 	}
 	byPath := strings.HasPrefix(name, "/")
 	form := health.KeyForm{Consumer: key.Consumer, ByPath: byPath, ByName: !byPath}
-	if mismatch := form.Glance(ctx, e.consumer); mismatch != nil {
+	if mismatch := form.Glance(ctx, e.storedKeys); mismatch != nil {
 		e.cfg.Logger.WarnContext(ctx, "webhook: the form of the keys has changed", slog.Any("error", mismatch))
 	}
 }

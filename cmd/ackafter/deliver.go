@@ -83,7 +83,7 @@ func (p *program) deliver(command *cobra.Command, engine *replay.Engine, f *runF
 			keys.Admin = admin
 		}
 		result, err := engine.Deliver(ctx, &replay.DeliverRequest{
-			Selection: s.Selection, Replay: request, Lanes: f.lanes, Keys: keys, Tenant: f.tenant, Admin: admin, Checkpoints: db.checkpoints,
+			Selection: s.Selection, Replay: request, Lanes: f.lanes, Keys: keys, Tenant: f.tenant, Admin: admin, Checkpoints: db.store.Checkpoints(),
 			Rate: rate, DryRun: f.dryRun,
 		})
 		if result == nil {

@@ -10,19 +10,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/pipeline"
 )
 
-// keeper is what a fake has to forward to the SQLite store.
-type keeper interface {
-	pipeline.Store[*sql.Tx]
-	driver.Advisor
-	driver.Eraser
-	driver.Inspector
-	driver.ParkedAdmin
-	driver.ReplayRecorder
-	driver.SingleWriter
-}
+type keeper = inbox.Store[*sql.Tx]
 
 // fakeKeeper holds parked messages in memory, for what a database does not do at
 // will. It is used by one command at a time.

@@ -41,7 +41,7 @@ func (term *terminal) reportLoss(l driver.Loss) {
 	l.From = time.Date(2024, 5, 6, 7, 8, 9, 5e8, time.UTC)
 	l.To = l.From.Add(2 * time.Second)
 	l.Sources = append(l.Sources, "kafka:orders/0")
-	noError(term.t, driver.CheckpointsOf(term.sqlStore()).SaveLoss(term.t.Context(), &l))
+	noError(term.t, term.sqlStore().Checkpoints().SaveLoss(term.t.Context(), &l))
 }
 
 // startBilling returns a consumer that has processed a message.

@@ -29,7 +29,7 @@ type program struct {
 	now func() time.Time
 
 	// wrapStore replaces the SQLite store, for tests.
-	wrapStore func(*inboxsql.Store) purgingStore[*sql.Tx]
+	wrapStore func(*inboxsql.Store) inbox.Store[*sql.Tx]
 
 	databaseURL     string
 	schema          string

@@ -19,6 +19,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/cli/dburl"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
@@ -105,7 +106,7 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	// By the real clock, the output would depend on other tests: on MySQL a retry waits for their transactions too.
 	p.NoProgress = term.clock == nil
 	if term.watch != nil {
-		p.wrapStore = func(store *inboxsql.Store) purgingStore[*sql.Tx] { return term.watch(store) }
+		p.wrapStore = func(store *inboxsql.Store) inbox.Store[*sql.Tx] { return term.watch(store) }
 	}
 	if term.clock != nil {
 		p.Clock = term.clock.now

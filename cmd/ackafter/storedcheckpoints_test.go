@@ -5,8 +5,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // The expectations are those of testdata/compat/README.md.
@@ -53,7 +51,7 @@ func checkStoredLosses(term *terminal, group string) {
 
 func checkStoredCheckpoints(term *terminal, group string) {
 	t := term.t
-	store := driver.CheckpointsOf(term.sqlStore())
+	store := term.sqlStore().Checkpoints()
 	term.wantRows(4, "true", "inbox_checkpoints")
 	term.setTime("inbox_checkpoints", "saved_at", time.Now().AddDate(-1, 0, 0))
 	noError(t, store.Sweep(t.Context()))

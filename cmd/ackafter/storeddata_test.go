@@ -81,7 +81,7 @@ func loadFixture(t *testing.T, dialect, name string) *terminal {
 }
 
 type fullStore[Tx any] interface {
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 	driver.Inspector
 	driver.ReplayRecorder
 }

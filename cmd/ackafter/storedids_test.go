@@ -58,8 +58,8 @@ func outboxIDs(t *testing.T, store driver.OutboxAdmin) (ids []string) {
 }
 
 type handlerStore[Tx any] interface {
-	pipeline.Store[Tx]
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
+	inbox.Store[Tx]
 }
 
 // handleStoredCauses handles a message of each kind from which ids are derived. It wrote the fixtures, so its

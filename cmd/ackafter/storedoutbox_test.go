@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -51,7 +52,7 @@ func TestStoredDataVersion8(t *testing.T) {
 }
 
 type outboxStore[Tx any] interface {
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
 	driver.OutboxAdmin
 }
 

@@ -65,7 +65,7 @@ func (d *storedData[Tx]) storedIdentity() {
 	noError(d.t, d.fixtureDB().QueryRowContext(d.t.Context(), "select name from inbox_checkpoints where name like 'kafka:%'").Scan(&name))
 	noError(d.t, d.fixtureDB().QueryRowContext(d.t.Context(), "select outbox_identity from inbox_schema").Scan(&identity))
 	name = driver.IdentityPrefix + name
-	state, err := driver.CheckpointsOf(d.sqlStore()).Read(d.t.Context(), []string{name})
+	state, err := d.sqlStore().Checkpoints().Read(d.t.Context(), []string{name})
 	if want := int64(crc32.ChecksumIEEE([]byte(identity))); err != nil || state.Rows[name].Position != want {
 		d.t.Errorf("checkpoints %+v, %v; want the checksum %d", state, err, want)
 	}
@@ -73,7 +73,7 @@ func (d *storedData[Tx]) storedIdentity() {
 
 func (d *storedData[Tx]) storedLossDetails() {
 	d.setTime("inbox_losses", "found_at", time.Now())
-	losses, err := driver.CheckpointsOf(d.sqlStore()).Losses(d.t.Context(), "billing")
+	losses, err := d.sqlStore().Checkpoints().Losses(d.t.Context(), "billing")
 	noError(d.t, err)
 	if len(losses) != 1 || !slices.Equal(losses[0].Checks, []string{"Check the orders."}) || len(losses[0].Unread) != 1 {
 		d.t.Fatalf("reports %+v", losses)

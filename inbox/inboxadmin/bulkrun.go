@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/loop/lanehold"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
@@ -218,20 +217,16 @@ func (b *bulkRun) awaitHolds(ctx context.Context) {
 func (b *bulkRun) change(ctx context.Context, ids []int64) (int, error) {
 	a := b.admin
 	r := &b.req
-	var holds lanehold.Holds
+	var holds driver.Holds
 	if r.Action == Retry {
 		var err error
 		if holds, err = b.holds.prepare(ctx, ids); err != nil {
 			return 0, err
 		}
 	}
-	plain := b.record == nil && (r.Shown.IsZero() || a.pool == nil)
+	plain := b.record == nil && r.Shown.IsZero() && len(holds) == 0
 	if plain && r.Action == Retry {
-		n, err := a.store.RetryParked(lanehold.With(ctx, holds), ids)
-		if err == nil && n > 0 {
-			b.holds.committed(ctx, ids)
-		}
-		return n, err
+		return a.store.RetryParked(ctx, ids)
 	} else if plain {
 		return a.store.DiscardParked(ctx, ids, r.Note)
 	}

@@ -14,7 +14,7 @@ import (
 // restoreUndone puts back the keys of an erasure that are undone. An erasure keeps keys so that their messages
 // never run again, whether a replay or the broker delivers them.
 func (a *Admin) restoreUndone(ctx context.Context, r *driver.EraseRequest) error {
-	if r.Keys || a.pool == nil || r.Validate() != nil {
+	if r.Keys || r.Validate() != nil {
 		return nil //nolint:nilerr // The store returns that error.
 	}
 	err := cmp.Or(a.detectCitus(ctx), a.requireActions(ctx))

@@ -1,15 +1,12 @@
 package inboxadmin_test
 
 import (
-	"database/sql"
-	"errors"
 	"testing"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
-	"github.com/ackafter/ackafter/pipeline"
 )
 
 func testOutbox(t *testing.T, r rig) {
@@ -42,31 +39,5 @@ func testOutbox(t *testing.T, r rig) {
 		if n, err := r.DiscardOutbox(t.Context(), request); n != step.want || err != nil {
 			t.Errorf("discard %+v: %d, %v", step, n, err)
 		}
-	}
-}
-
-// A wrapper that was written before the outbox existed still works.
-func TestStoreWithoutOutbox(t *testing.T) {
-	t.Parallel()
-	type withoutOutbox interface {
-		pipeline.Store[*sql.Tx]
-		driver.Advisor
-		driver.Eraser
-		driver.Inspector
-		driver.ParkedAdmin
-		driver.ReplayRecorder
-		driver.SingleWriter
-	}
-	store, db := openSQLite(t)
-	noError(t, store.Migrate(t.Context()))
-	admin, err := inboxadmin.New[*sql.Tx](struct{ withoutOutbox }{store}, db, nil)
-	noError(t, err)
-	if stats, err := admin.Stats(t.Context(), ""); err != nil || stats.OutboxCounted {
-		t.Errorf("stats: %+v, %v", stats, err)
-	}
-	_, err = admin.CountErasable(t.Context(), driver.EraseRequest{Tenant: "acme"})
-	noError(t, err)
-	if _, err := admin.ListOutbox(t.Context(), driver.OutboxFilter{}, 1); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("list: %v", err)
 	}
 }

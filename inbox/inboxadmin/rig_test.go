@@ -40,9 +40,7 @@ func newRig[Tx any](t *testing.T, store inbox.Store[Tx], db *sql.DB, schema stri
 	r := rig{db: db, start: now.Truncate(time.Second)}
 	r.Admin, err = inboxadmin.New(store, db, &inboxadmin.Config{Schema: schema, Clock: func() time.Time { return r.start }})
 	noError(t, err)
-	if s, ok := store.(driver.SingleWriter); ok {
-		r.sqlite = s.SingleWriter()
-	}
+	r.sqlite = store.SingleWriter()
 	if schema != "" {
 		r.prefix = `"` + schema + `".`
 	}

@@ -217,14 +217,17 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	return nil
 }
 
-// TxUnused is for abilities.TxUnused.
+// NewFindings implements driver.Batch. This store finds nothing while it runs.
+func (*batch) NewFindings() []driver.Finding { return nil }
+
+// TxUnused implements driver.Batch.
 func (b *batch) TxUnused() bool { return !b.txUsed }
 
-// Sealed implements driver.Sealer. A failed run's settings are rolled back with its savepoint, but
+// Sealed implements driver.Batch. A failed run's settings are rolled back with its savepoint, but
 // those of a successful run would apply to the next one.
 func (b *batch) Sealed() bool { return b.sealed }
 
-// Skipped implements driver.SkipRecorder.
+// Skipped implements driver.Batch.
 func (b *batch) Skipped(i int, reason string) { b.skips.Add(b.set.keys[i], reason) }
 
 func (b *batch) keep(i int, ok bool, result []byte) {

@@ -40,7 +40,7 @@ func (s *Store) begin(ctx context.Context, set *claimSet, o driver.BeginOptions)
 	if err != nil {
 		return nil, err
 	}
-	if err := sqlstore.PassFence(ctx, s.shared, conn.raw(), s.runner(conn.Conn)); err != nil {
+	if err := sqlstore.PassFence(ctx, s.shared, o.Fence, conn.raw(), s.runner(conn.Conn)); err != nil {
 		defer releaseConn(ctx, conn)
 		return nil, sqlstore.WrapNoSchema(wrapIfConnLost(conn.raw(), err))
 	}

@@ -7,13 +7,13 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 var (
-	_ driver.OutboxStore[pgx.Tx] = (*Store)(nil)
-	_ driver.Scheduler[pgx.Tx]   = (*Store)(nil)
+	_ inbox.Store[pgx.Tx] = (*Store)(nil)
 )
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
@@ -27,7 +27,7 @@ func (s *Store) AddOutbox(ctx context.Context, tx pgx.Tx, rows []driver.OutboxRe
 	return nil
 }
 
-// AddScheduled implements [driver.Scheduler]. Applications call Schedule of package outbox instead.
+// AddScheduled implements [driver.OutboxWriter]. Applications call Schedule of package outbox instead.
 func (s *Store) AddScheduled(ctx context.Context, tx pgx.Tx, row driver.OutboxRecord) error {
 	if tx == nil {
 		return errors.New("inboxpgx: schedule a message: tx must not be nil")
@@ -38,7 +38,7 @@ func (s *Store) AddScheduled(ctx context.Context, tx pgx.Tx, row driver.OutboxRe
 	return nil
 }
 
-// CancelScheduled implements [driver.Scheduler]. Applications call Cancel of package outbox instead.
+// CancelScheduled implements [driver.OutboxWriter]. Applications call Cancel of package outbox instead.
 func (s *Store) CancelScheduled(ctx context.Context, tx pgx.Tx, tenant, messageID string) (bool, error) {
 	if tx == nil {
 		return false, errors.New("inboxpgx: cancel a message: tx must not be nil")

@@ -34,7 +34,7 @@ func (s *Store) advise(ctx context.Context, r driver.AdviceRequest) (found []dri
 	return found, err
 }
 
-// NewFindings is for abilities.Set.NewFindings.
+// NewFindings implements driver.Batch.
 func (b *batch) NewFindings() []driver.Finding {
 	if d, ok := b.store.dialect.(dialect.FastClaimer); ok {
 		return d.FastPath().NewFindings()

@@ -115,7 +115,7 @@ func (b *batch) passFence(ctx context.Context) error {
 	if conn.Kind() != reflect.Pointer || conn.IsNil() {
 		return nil
 	}
-	return sqlstore.PassFence(ctx, b.store.shared, (*byte)(conn.UnsafePointer()), b.exec)
+	return sqlstore.PassFence(ctx, b.store.shared, b.options.Fence, (*byte)(conn.UnsafePointer()), b.exec)
 }
 
 // claimAll claims the keys and fills in the entries. If all keys are new and no message is parked, it

@@ -74,7 +74,7 @@ func TestMySQLOpenTransactionBlocksNoOther(t *testing.T) {
 		_, err = r.store.PurgeDead(ctx, "billing", 0, false, 10)
 		r.must(err)
 
-		queued, err := r.store.ScanOutbox(ctx, "orders", 10)
+		queued, err := r.store.ScanOutbox(ctx, "orders", 10, nil)
 		r.must(err)
 		lease := driver.OutboxLease{Destination: "orders", Token: 1, For: time.Minute}
 		_, err = r.store.LeaseOutbox(ctx, lease, queued)

@@ -58,7 +58,6 @@ func runOnMySQL(t *testing.T, server, params string, level sql.IsolationLevel) {
 			return openMySQL(tb, databases.Take(tb), params, level)
 		},
 		AbortsOnError: true, NamesStatement: true, DeadTx: true, MySQL: true,
-		Parking: true, Copying: true, Marking: true, Purging: true, EventTimes: true, Recording: true, Peeking: true, Leasing: true,
 	})
 }
 

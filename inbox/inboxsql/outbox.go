@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 var (
-	_ driver.OutboxStore[*sql.Tx] = (*Store)(nil)
-	_ driver.Scheduler[*sql.Tx]   = (*Store)(nil)
+	_ inbox.Store[*sql.Tx] = (*Store)(nil)
 )
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
@@ -26,7 +26,7 @@ func (s *Store) AddOutbox(ctx context.Context, tx *sql.Tx, rows []driver.OutboxR
 	return nil
 }
 
-// AddScheduled implements [driver.Scheduler]. Applications call Schedule of package outbox instead.
+// AddScheduled implements [driver.OutboxWriter]. Applications call Schedule of package outbox instead.
 func (s *Store) AddScheduled(ctx context.Context, tx *sql.Tx, row driver.OutboxRecord) error {
 	if tx == nil {
 		return errors.New("inboxsql: schedule a message: tx must not be nil")
@@ -37,7 +37,7 @@ func (s *Store) AddScheduled(ctx context.Context, tx *sql.Tx, row driver.OutboxR
 	return nil
 }
 
-// CancelScheduled implements [driver.Scheduler]. Applications call Cancel of package outbox instead.
+// CancelScheduled implements [driver.OutboxWriter]. Applications call Cancel of package outbox instead.
 func (s *Store) CancelScheduled(ctx context.Context, tx *sql.Tx, tenant, messageID string) (bool, error) {
 	if tx == nil {
 		return false, errors.New("inboxsql: cancel a message: tx must not be nil")

@@ -47,14 +47,6 @@ func TestSQLite(t *testing.T) {
 		AbortsOnError:  true, // The store sees to it that a failed statement counts.
 		NamesStatement: true,
 		DeadTx:         true,
-		Parking:        true,
-		Copying:        true,
-		Marking:        true,
-		Purging:        true,
-		EventTimes:     true,
-		Recording:      true,
-		Peeking:        true,
-		Leasing:        true,
 	})
 }
 
@@ -99,14 +91,6 @@ func runOnPostgres(t *testing.T, url string, mode pgx.QueryExecMode, isolations 
 		PostgreSQL:     true,
 		NamesStatement: true,
 		DeadTx:         true,
-		Parking:        true,
-		Copying:        true,
-		Marking:        true,
-		Purging:        true,
-		EventTimes:     true,
-		Recording:      true,
-		Peeking:        true,
-		Leasing:        true,
 	})
 }
 

@@ -63,7 +63,7 @@ func TestOutputFormats(t *testing.T) {
 }
 
 type advisingOutboxStore[Tx any] interface {
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
 	driver.Advisor
 }
 

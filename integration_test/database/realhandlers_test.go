@@ -41,7 +41,7 @@ func TestRealHandlers(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	t.Run("inboxpgx", storeKind[pgx.Tx]{
-		newStore: func(_ testing.TB, pool *pgxpool.Pool) (pipelines.Store[pgx.Tx], error) { return inboxpgx.New(pool) },
+		newStore: func(_ testing.TB, pool *pgxpool.Pool) (inbox.Store[pgx.Tx], error) { return inboxpgx.New(pool) },
 		exec: func(ctx context.Context, tx pgx.Tx, query string, args ...any) error {
 			_, err := tx.Exec(ctx, query, args...)
 			return err
@@ -52,7 +52,7 @@ func TestRealHandlers(t *testing.T) {
 		},
 	}.test)
 	t.Run("inboxsql", storeKind[*sql.Tx]{
-		newStore: func(t testing.TB, pool *pgxpool.Pool) (pipelines.Store[*sql.Tx], error) {
+		newStore: func(t testing.TB, pool *pgxpool.Pool) (inbox.Store[*sql.Tx], error) {
 			db := stdlib.OpenDBFromPool(pool)
 			t.Cleanup(func() { _ = db.Close() })
 			return inboxsql.New(db)
@@ -69,7 +69,7 @@ func TestRealHandlers(t *testing.T) {
 }
 
 type storeKind[Tx any] struct {
-	newStore  func(testing.TB, *pgxpool.Pool) (pipelines.Store[Tx], error)
+	newStore  func(testing.TB, *pgxpool.Pool) (inbox.Store[Tx], error)
 	exec      func(ctx context.Context, tx Tx, query string, args ...any) error
 	leaveOpen func(ctx context.Context, tx Tx, query string) error
 }
@@ -117,7 +117,7 @@ func (k storeKind[Tx]) largeResultLeftOpen(t *testing.T) {
 	}
 }
 
-func (k storeKind[Tx]) open(t testing.TB) (*pgxpool.Pool, pipelines.Store[Tx]) {
+func (k storeKind[Tx]) open(t testing.TB) (*pgxpool.Pool, inbox.Store[Tx]) {
 	t.Helper()
 	if strings.Contains(t.Name(), "/inboxpgx") {
 		testenv.Slow(t)

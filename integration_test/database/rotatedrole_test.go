@@ -118,7 +118,7 @@ func (s *secretStore) rotate(revocation string, finishMessage func(n int)) {
 
 type storeWithOutbox[Tx any] interface {
 	driver.Store[Tx]
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
 }
 
 // startPart returns a function that gives the part its nth message, and waits for the result.

@@ -51,7 +51,7 @@ type sharedConsumer interface {
 	Process(context.Context, *broker.Message) (inbox.Result, error)
 }
 
-func newSharedPool[Tx any](t *testing.T, store func() pipelines.Store[Tx], exec func(context.Context, string) error) sharedPool {
+func newSharedPool[Tx any](t *testing.T, store func() inbox.Store[Tx], exec func(context.Context, string) error) sharedPool {
 	t.Helper()
 	return sharedPool{
 		exec: exec,
@@ -80,7 +80,7 @@ func newSharedPool[Tx any](t *testing.T, store func() pipelines.Store[Tx], exec 
 func onSQL(t *testing.T, db *sql.DB) sharedPool {
 	t.Helper()
 	t.Cleanup(func() { _ = db.Close() })
-	return newSharedPool(t, func() pipelines.Store[*sql.Tx] { return kit.OrFatal(inboxsql.New(db))(t) }, func(ctx context.Context, query string) error {
+	return newSharedPool(t, func() inbox.Store[*sql.Tx] { return kit.OrFatal(inboxsql.New(db))(t) }, func(ctx context.Context, query string) error {
 		_, err := db.ExecContext(ctx, query)
 		return err
 	})
@@ -90,7 +90,7 @@ func onSQL(t *testing.T, db *sql.DB) sharedPool {
 var sharedPools = map[string]func(*testing.T, *pgxpool.Config) sharedPool{
 	"pgx": func(t *testing.T, config *pgxpool.Config) sharedPool {
 		pool := poolOfFour(t, config)
-		return newSharedPool(t, func() pipelines.Store[pgx.Tx] { return kit.OrFatal(inboxpgx.New(pool))(t) }, func(ctx context.Context, query string) error {
+		return newSharedPool(t, func() inbox.Store[pgx.Tx] { return kit.OrFatal(inboxpgx.New(pool))(t) }, func(ctx context.Context, query string) error {
 			_, err := pool.Exec(ctx, query)
 			return err
 		})

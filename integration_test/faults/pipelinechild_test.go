@@ -172,7 +172,7 @@ func boundary(key, what string) (after func()) {
 }
 
 // checkoutStore is a store whose process dies around its COMMITs.
-type checkoutStore struct{ pipelines.Store[pgx.Tx] }
+type checkoutStore struct{ inbox.Store[pgx.Tx] }
 
 func (s checkoutStore) Acquire(ctx context.Context, c driver.Claim, o driver.BeginOptions, d time.Duration) (driver.LeasedClaim, inbox.Entry, error) {
 	after := boundary(c.MessageKey, "the claim")

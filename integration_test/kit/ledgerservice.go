@@ -16,7 +16,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/kafkasource"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/patient"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
@@ -151,5 +150,5 @@ const (
 
 type ChainStore[Tx any] interface {
 	inbox.Store[Tx]
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
 }

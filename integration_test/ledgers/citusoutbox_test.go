@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -52,8 +53,7 @@ func TestCitusOutboxIDsOutliveACrash(t *testing.T) { //nolint:paralleltest // It
 }
 
 type schedulingStore[Tx any] interface {
-	driver.OutboxStore[Tx]
-	driver.Scheduler[Tx]
+	inbox.Store[Tx]
 }
 
 func checkIDsAfterCrashes[Tx any](c *citusCluster, store schedulingStore[Tx], transact func(context.Context, func(Tx) error) error) {

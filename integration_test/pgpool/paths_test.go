@@ -16,7 +16,6 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
@@ -33,8 +32,8 @@ var errFailsOnce = errors.New("the first attempt fails after its write")
 // counterService counts messages through Pgpool-II, for TestPgpool.
 type counterService[Tx any] struct {
 	store interface {
-		pipeline.Store[Tx]
-		driver.OutboxStore[Tx]
+		inbox.Store[Tx]
+		inbox.Store[Tx]
 	}
 	ctx          context.Context // ends a call that hangs
 	increment    func(context.Context, Tx) error

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/pipeline"
 )
 
 const (
@@ -29,8 +29,7 @@ var (
 type store[Tx any] interface {
 	driver.Store[Tx]
 	driver.Leaser[Tx]
-	driver.OutboxStore[Tx]
-	driver.Scheduler[Tx]
+	inbox.Store[Tx]
 	driver.Parker
 	driver.Peeker
 	driver.Copier
@@ -39,7 +38,7 @@ type store[Tx any] interface {
 	driver.Purger
 	driver.Pauser
 	driver.InstanceRecorder
-	pipeline.Store[Tx]
+	inbox.Store[Tx]
 }
 
 // workload sends every statement that runs for each message, or periodically.
@@ -106,7 +105,7 @@ func (w *workload[Tx]) succeed(b driver.Batch[Tx], i int) {
 	_, err := b.Start(w.Context(), i)
 	must(w, err)
 	must(w, b.Finish(w.Context(), i, true, payload))
-	b.(driver.SkipRecorder).Skipped(i, "a reason")
+	b.Skipped(i, "a reason")
 }
 
 func (w *workload[Tx]) park(claims []driver.Claim, state driver.ParkedState) {
@@ -281,13 +280,13 @@ func (w *workload[Tx]) useOwnTransaction() {
 
 func (w *workload[Tx]) relay() {
 	ctx := w.Context()
-	_, err := w.store.PollScheduled(ctx, []string{destination, "idle"})
+	_, err := w.store.PollScheduled(ctx, []string{destination, "idle"}, nil)
 	w.called(err)
 	_, err = w.store.MoveScheduled(ctx, destination, 10)
 	w.called(err)
-	_, err = w.store.PollOutbox(ctx, []string{destination, "idle"})
+	_, err = w.store.PollOutbox(ctx, []string{destination, "idle"}, nil)
 	w.called(err)
-	entries, err := w.store.ScanOutbox(ctx, destination, 10)
+	entries, err := w.store.ScanOutbox(ctx, destination, 10, nil)
 	w.called(err)
 	lease := driver.OutboxLease{Destination: destination, Token: 1, For: time.Hour}
 	_, err = w.store.LeaseOutbox(ctx, lease, entries)

@@ -188,8 +188,6 @@ type wrappedSource struct{ broker.Source }
 
 type wrappedStore struct{ inbox.Store[*sql.Tx] }
 
-func (w wrappedStore) Unwrap() inbox.Store[*sql.Tx] { return w.Store }
-
 func TestWrappers(t *testing.T) {
 	t.Parallel()
 	onBothSources(t, func(t *testing.T) {

@@ -6,10 +6,9 @@ import (
 	sqldriver "database/sql/driver"
 	"testing"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/pipeline"
 )
 
 const poolSize = 4
@@ -33,8 +32,8 @@ type link struct {
 var healthy = link{alive: context.Background(), breaks: func() bool { return false }}
 
 type store[Tx any] interface {
-	pipeline.Store[Tx]
-	driver.OutboxStore[Tx]
+	inbox.Store[Tx]
+	inbox.Store[Tx]
 	Migrate(context.Context) error
 }
 

@@ -5,12 +5,16 @@ import (
 	"time"
 )
 
-// Advisor is implemented by stores that can check the settings of their database.
+// Advisor checks the settings of the database and the store.
 type Advisor interface {
 	// Advise returns findings in any order, or nil, and changes nothing. It works with missing or
 	// outdated tables, on a standby, and with a role that may only connect; it reports only what it
 	// can see. An error means that it could not query the database.
 	Advise(ctx context.Context, r AdviceRequest) ([]Finding, error)
+
+	// ConfigFindings returns the findings of Advise that are about the store's Config, such as an unset isolation level
+	// on MySQL. It sends no query, and is complete after a successful Check.
+	ConfigFindings() []Finding
 }
 
 // AdviceRequest describes the consumer whose database is checked. A zero field skips its checks.

@@ -50,6 +50,24 @@ type Batch[Tx any] interface {
 	// Abort rolls back. It does not wait for a running handler: it closes the connection instead.
 	// After Commit or Abort it does nothing, so it can be deferred.
 	Abort()
+
+	BatchNotes
+}
+
+// BatchNotes are the methods of a Batch that cannot claim, commit or end anything.
+type BatchNotes interface {
+	// Sealed reports that no further handler may start in this batch, because one has changed a setting of the
+	// transaction, such as the search path or a tenant for row-level security. The batch can still be committed.
+	Sealed() bool
+
+	// Skipped makes Commit store reason with the key of entry i, which was finished with ok.
+	Skipped(i int, reason string)
+
+	// TxUnused reports that none of the finished handlers has sent a statement.
+	TxUnused() bool
+
+	// NewFindings returns what the store has found while it ran and has not yet returned, for the caller to log.
+	NewFindings() []Finding
 }
 
 // BeginOptions configure the transaction of a batch.
@@ -87,6 +105,9 @@ type BeginOptions struct {
 	// ProcessedAt in the Entry.Stored of a Replay.
 	Brief bool
 
+	// Fence, if set, decides whether the transaction may begin on its connection.
+	Fence Fence
+
 	// BeforeStatement, if set, is called with each statement of a handler, by the goroutine that
 	// is about to send it. If it returns an error, the handler gets that error as if from the
 	// database. It is for tests (inboxtest.Chaos). A store need not call it for statements that it
@@ -106,22 +127,8 @@ type Order struct {
 	MaxWaitingBytes int64
 }
 
-// Sealer is implemented by batches that notice when a handler changes a setting of the
-// transaction, such as the search path or a tenant for row-level security. The next handler must
-// not inherit it.
-type Sealer interface {
-	// Sealed reports that no further handler may start in this batch. It can still be committed.
-	Sealed() bool
-}
-
-// SkipRecorder is implemented by batches that store why a handler skipped its message, for operators.
-type SkipRecorder interface {
-	// Skipped makes Commit store reason with the key of entry i, which was finished with ok.
-	Skipped(i int, reason string)
-}
-
 // Chainer is implemented by batches that can begin the next transaction in the round trip of
-// their COMMIT.
+// their COMMIT. It is not part of Batch, because it would then bypass the Commit of a wrapper that embeds a Batch.
 type Chainer[Tx any] interface {
 	// CommitAndBegin is Commit, and uses only the deadline of ctx. If it can also begin a
 	// transaction, it calls next once for the claims, and may wait o.LockTimeout for their keys.

@@ -99,20 +99,6 @@ type CheckpointChange struct {
 	Reset    bool
 }
 
-// CheckpointProvider is implemented by the stores that embed a Holder. That adds nothing to their exported methods.
-type CheckpointProvider interface{ checkpoints() Checkpoints }
-
-// CheckpointHolder implements Provider.
-type CheckpointHolder struct{ store Checkpoints }
-
-// HoldCheckpoints returns the Holder of s.
-func HoldCheckpoints(s Checkpoints) CheckpointHolder { return CheckpointHolder{s} }
-
-func (h CheckpointHolder) checkpoints() Checkpoints { return h.store }
-
-// CheckpointsOf returns the Store of p.
-func CheckpointsOf(p CheckpointProvider) Checkpoints { return p.checkpoints() }
-
 // ErrServerChanged is the error of a Fence. The caller of Begin has to check the new server and begin again.
 var ErrServerChanged = errors.New("another database server has answered")
 
@@ -120,19 +106,6 @@ var ErrServerChanged = errors.New("another database server has answered")
 // State.Server, which read gets from the database. Only a read in a transaction is sure to reach the server that a
 // pooler uses for writes.
 type Fence func(server *string, read func(inTransaction bool) (string, error)) error
-
-type fenceKey struct{}
-
-// WithFence returns the context for Store.Begin.
-func WithFence(ctx context.Context, f Fence) context.Context {
-	return context.WithValue(ctx, fenceKey{}, f)
-}
-
-// FenceOf returns the fence of the caller of Begin, or nil.
-func FenceOf(ctx context.Context) Fence {
-	f, _ := ctx.Value(fenceKey{}).(Fence)
-	return f
-}
 
 // NothingLost begins the checks of a report about records that the consumer has skipped, without a loss of commits.
 const NothingLost = "The database has lost nothing"

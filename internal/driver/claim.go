@@ -120,8 +120,8 @@ type Entry struct {
 
 	// Behind is set if the key is claimed, but a purge may have deleted an earlier row of it. It is
 	// the horizon of the message's partition, that of the consumer for a new partition, or one made
-	// from the expired row of the key. It is nil for a message from the parked table without Claim.CheckHorizon, for one with
-	// neither position nor event time, and in a store that is not a Purger.
+	// from the expired row of the key. It is nil for a message from the parked table without Claim.CheckHorizon, and for one with
+	// neither position nor event time.
 	//
 	// With Claim.CheckHorizon it is also set for a Conflict, if the message may have had the key before Stored reused it.
 	Behind *Horizon

@@ -8,9 +8,8 @@ import (
 // MarkRetention is how long the crash marks of a message count after the last one was added.
 const MarkRetention = 7 * 24 * time.Hour
 
-// CrashCounter is implemented by stores that record the heartbeats of a consumer's Runs, and crash
+// CrashCounter records the heartbeats of a consumer's Runs, and crash
 // marks for the messages that are running. A mark that stays behind shows that the process died.
-// Without a CrashCounter, a message that crashes the process is never found.
 type CrashCounter interface {
 	// Beat records a heartbeat of a Run. It returns all Runs of the consumer as they were before
 	// this heartbeat, so the first call does not return r.

@@ -6,15 +6,14 @@ import (
 	"time"
 )
 
-// Eraser is implemented by stores that can erase personal data: stored results and steps, the bodies,
+// Eraser erases personal data: stored results and steps, the bodies,
 // headers and error texts of parked messages, their copies in stored actions, and unpublished outbox messages.
 type Eraser interface {
 	// Erase erases up to r.Limit rows of each kind, each kind in its own transaction. Call it until
 	// Left is false. It does not see uncommitted claims.
 	//
-	// A store that implements OutboxAdmin also discards the outbox messages of r.OutboxFilter, so they are never
-	// published. It cannot stop a message that a relay has already read. A missing outbox table is not an error. A
-	// Scheduler also discards the scheduled ones.
+	// It also discards the outbox messages and scheduled messages of r.OutboxFilter, so they are never
+	// published. It cannot stop a message that a relay has already read.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }
 

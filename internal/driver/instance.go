@@ -9,7 +9,7 @@ import (
 // InstanceTimeout is how long an Instance counts as live after its last heartbeat.
 const InstanceTimeout = 30 * time.Second
 
-// InstanceRecorder is implemented by stores that keep what processes report about themselves. Its methods may be
+// InstanceRecorder keeps what processes report about themselves. Its methods may be
 // called concurrently. Their errors wrap ErrSchemaVersion if migration 10 has not run.
 type InstanceRecorder interface {
 	// SaveInstances stores a heartbeat of each instance in one transaction. It replaces the one with the same

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Leaser is implemented by stores whose claims can span several transactions, for work that calls
+// Leaser makes claims that span several transactions, for work that calls
 // other systems in between. The store commits the claim as StatusProcessing, with a lease that
 // expires if its holder dies and a token that fences off earlier holders.
 //
@@ -39,10 +39,6 @@ type Leaser[Tx any] interface {
 	// Extend sets the lease to end d from now. d is positive.
 	Extend(ctx context.Context, c LeasedClaim, d time.Duration) error
 
-	// Steps returns the recorded steps of a key in the order in which they began; nil if there are
-	// none. They are deleted with the key.
-	Steps(ctx context.Context, key Key) ([]Step, error)
-
 	// GiveUp releases the key, so that the next claim takes it as new. For a key with steps it only
 	// ends the lease, and the next Acquire takes over at once.
 	GiveUp(ctx context.Context, c LeasedClaim) error
@@ -54,7 +50,7 @@ type LeasedClaim struct {
 	Claim
 	// Token is unique among the leases of the key.
 	Token int64
-	// Acquired is when this process took the lease. A store may leave it zero.
+	// Acquired is when this process took the lease.
 	Acquired time.Time
 }
 

@@ -2,13 +2,13 @@ package driver
 
 import "context"
 
-// NameHistorian is what this package needs of the database. Its method may be called concurrently.
+// NameHistorian finds the names that a consumer may have had before.
 type NameHistorian interface {
-	// History returns the evidence about a registered name. Its reads are bounded. It usually sends one query.
-	History(ctx context.Context, name string) (NameHistory, error)
+	// NameHistory returns the evidence about a registered name. Its reads are bounded. It usually sends one query.
+	NameHistory(ctx context.Context, name string) (NameHistory, error)
 }
 
-// NameHistory is the result of Store.History.
+// NameHistory is the result of NameHistorian.NameHistory.
 type NameHistory struct {
 	// Older lists the names that have the same key definition, and still have keys from before the name's first start.
 	Older []OlderName
@@ -24,14 +24,3 @@ type OlderName struct {
 
 // NameTrace is the source and the stored key of a handled message. Key is empty if only the source is known.
 type NameTrace struct{ Source, Key string }
-
-// HistoryProvider is implemented by the stores that embed a Provided. That adds nothing to their exported methods.
-type HistoryProvider interface{ NameHistory() NameHistorian }
-
-// HistoryProvided implements Provider.
-type HistoryProvided struct{ store NameHistorian }
-
-// ProvideHistory returns the Provided of s.
-func ProvideHistory(s NameHistorian) HistoryProvided { return HistoryProvided{s} }
-
-func (p HistoryProvided) NameHistory() NameHistorian { return p.store }

@@ -5,24 +5,32 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // OutboxBuckets is the number of parts of a destination that relays lease separately. A row is in
 // bucket Lane % OutboxBuckets. All processes on a database must agree on it.
 const OutboxBuckets = 16
 
-// OutboxStore is a store that package outbox can use.
-type OutboxStore[Tx any] interface {
-	OutboxQueue
-
+// OutboxWriter stores messages in the caller's transaction.
+type OutboxWriter[Tx any] interface {
 	// AddOutbox inserts rows in tx with ascending ids. It stores Tenant, Consumer, MessageKey,
 	// Destination, Lane, and the message's ID, Key, Headers and Body. The caller has validated
 	// them. The error wraps ErrNoSchema if the outbox table is missing.
 	AddOutbox(ctx context.Context, tx Tx, rows []OutboxRecord) error
+
+	// AddScheduled is AddOutbox for a row with a DueAt.
+	AddScheduled(ctx context.Context, tx Tx, row OutboxRecord) error
+
+	// CancelScheduled deletes the tenant's scheduled rows with this Message.ID in tx, and reports whether there
+	// was one. If tx commits, such a row is never moved.
+	CancelScheduled(ctx context.Context, tx Tx, tenant, messageID string) (bool, error)
 }
 
 // OutboxQueue is what a relay needs. Its methods may be called concurrently. None of them leaves a
 // transaction or a session lock open.
+//
+// A pacer may be nil. Otherwise it gets the cost of the search.
 //
 // A row is ready unless a row of its destination and lane has a RetryAt.
 type OutboxQueue interface {
@@ -31,11 +39,11 @@ type OutboxQueue interface {
 
 	// PollOutbox returns those of the destinations that have a row whose RetryAt is unset or has passed. It
 	// is one statement and writes nothing.
-	PollOutbox(ctx context.Context, destinations []string) ([]string, error)
+	PollOutbox(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error)
 
 	// ScanOutbox clears the RetryAt of the rows that are due, or of about limit of them. Then it returns the oldest
 	// ready rows, up to limit, by id and from one snapshot. It ignores leases.
-	ScanOutbox(ctx context.Context, destination string, limit int) ([]OutboxEntry, error)
+	ScanOutbox(ctx context.Context, destination string, limit int, pacer *retry.PollPacer) ([]OutboxEntry, error)
 
 	// LeaseOutbox leases the rows' buckets that are free or expired, and returns these buckets. It
 	// also returns, by id, the given rows that are in them and still ready.
@@ -120,7 +128,7 @@ type OutboxResult struct {
 	Refused int64
 	Error   string
 	RetryIn time.Duration
-	// AlsoRefused lists further such rows, of other lanes. If a store ignores them, they are sent again.
+	// AlsoRefused lists further such rows, of other lanes.
 	AlsoRefused []OutboxRefusal
 }
 
@@ -154,7 +162,7 @@ type OutboxFilter struct {
 	Prefix bool
 	// Refused selects the messages that the broker has rejected at least once.
 	Refused bool
-	// Scheduled selects the rows that a Scheduler has not moved yet, instead of the others. They have ids of
-	// their own. Pass it only to a store that implements ScheduleQueue.
+	// Scheduled selects the rows that a ScheduleQueue has not moved yet, instead of the others. They have ids of
+	// their own.
 	Scheduled bool
 }

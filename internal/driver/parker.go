@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Parker is implemented by stores that return parked messages when they are due. Without it, a
-// failed message waits in memory for each of its attempts.
+// Parker returns parked messages when they are due.
 type Parker interface {
 	// Lease leases parked messages that can run now.
 	//
@@ -49,6 +49,8 @@ type LeaseRequest struct {
 	Order Order
 	// MaxBytes asks Lease to take no further row once the bodies have this size. Zero: no limit.
 	MaxBytes int64
+	// Pacer, if set, gets the cost of the search.
+	Pacer *retry.PollPacer
 }
 
 // Leased is the result of Parker.Lease.
@@ -60,7 +62,7 @@ type Leased struct {
 	Next time.Duration
 }
 
-// ParkedAdmin is implemented by stores that let an operator retry and discard parked messages.
+// ParkedAdmin lets an operator retry and discard parked messages.
 // The ids are those of ParkedRecord.
 type ParkedAdmin interface {
 	// RetryParked makes dead letters and scheduled retries due now, resets their attempts, and
@@ -78,7 +80,7 @@ type ParkedAdmin interface {
 	GroupParked(ctx context.Context, f ParkedFilter) ([]ParkedGroup, error)
 }
 
-// Copier is implemented by stores that track which dead letters still need a copy on a broker. A
+// Copier tracks which dead letters still need a copy on a broker. A
 // copy is pending from the commit of Parked.Copy until EndCopies. inbox.Parking.CopyDead needs it.
 type Copier interface {
 	// LeaseCopies leases the dead letters whose copies have been due longest, by postponing them by
@@ -105,15 +107,17 @@ type CopyRequest struct {
 	Limit int
 	// For is how long the leases last. It is positive.
 	For time.Duration
+	// Pacer, if set, gets the cost of the search.
+	Pacer *retry.PollPacer
 }
 
-// Redriver is implemented by stores that can retry a dead letter when its copy comes back to the
-// consumer. Without it the copy is a duplicate of the dead letter.
+// Redriver retries a dead letter when its copy comes back to the consumer.
 type Redriver interface {
 	// GetParked is that of Inspector.
 	GetParked(ctx context.Context, id int64) (*ParkedRecord, error)
 
 	// RedriveParked does what ParkedAdmin.RetryParked does, and replaces the message's headers. It
-	// does nothing if the row was retried, discarded or deleted after GetParked returned it.
-	RedriveParked(ctx context.Context, row *ParkedRecord, headers broker.Headers) error
+	// does nothing if the row was retried, discarded or deleted after GetParked returned it. A positive hold
+	// keeps the row from running for that long, unless LaneHolds releases it.
+	RedriveParked(ctx context.Context, row *ParkedRecord, headers broker.Headers, hold time.Duration) error
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Pauser is implemented by stores that keep pauses. Its methods may be called concurrently. Their errors
+// Pauser keeps pauses. Its methods may be called concurrently. Their errors
 // wrap ErrSchemaVersion if migration 9 has not run.
 type Pauser interface {
 	// Pauses returns the pauses of operators that have not ended, by consumer and destination. With

@@ -8,8 +8,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// Purger is implemented by stores that delete expired keys. Without it expired rows stay, and
-// their keys count as new.
+// Purger deletes expired keys.
 //
 // A purge covers the keys of all consumers. It first records the positions and event times of
 // expired rows in horizons and commits. It deletes those rows only after the grace period. So the

@@ -71,7 +71,7 @@ const (
 	StatusProcessing Status = "processing"
 )
 
-// Inspector is implemented by stores that can list their rows for an operator.
+// Inspector lists the rows for an operator.
 type Inspector interface {
 	// Find returns the rows of a message key in all consumers and tenants, ordered by consumer and
 	// tenant; nil if there are none.
@@ -84,7 +84,7 @@ type Inspector interface {
 	GetParked(ctx context.Context, id int64) (*ParkedRecord, error)
 }
 
-// Peeker is implemented by stores that can predict the result of a claim. inbox.Consumer.Plan
+// Peeker predicts the result of a claim. inbox.Consumer.Plan
 // needs it.
 type Peeker interface {
 	// Peek returns, in the order of the claims, the Outcome, Stored and Behind that Store.Begin

@@ -7,7 +7,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 )
 
-// ReplayRecorder is implemented by stores that count duplicates (the outcome Replay) of handled
+// ReplayRecorder counts duplicates (the outcome Replay) of handled
 // keys. A consumer reports duplicates in the background, so no claim or ack waits for it.
 //
 // A message that comes again from the position it was handled at, as after a rewind, is recorded as

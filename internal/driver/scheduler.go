@@ -1,27 +1,16 @@
 package driver
 
-import "context"
+import (
+	"context"
 
-// Scheduler is implemented by an OutboxStore that keeps messages until they are due. Until a relay has moved
-// them, no method of OutboxQueue sees them. If the store implements OutboxAdmin, it obeys OutboxFilter.Scheduled.
-//
-// The errors of AddScheduled and CancelScheduled wrap ErrNoSchema if migration 9 has not run.
-type Scheduler[Tx any] interface {
-	ScheduleQueue
+	"github.com/ackafter/ackafter/internal/retry"
+)
 
-	// AddScheduled is OutboxStore.AddOutbox for a row with a DueAt.
-	AddScheduled(ctx context.Context, tx Tx, row OutboxRecord) error
-
-	// CancelScheduled deletes the tenant's scheduled rows with this Message.ID in tx, and reports whether there
-	// was one. If tx commits, such a row is never moved.
-	CancelScheduled(ctx context.Context, tx Tx, tenant, messageID string) (bool, error)
-}
-
-// ScheduleQueue is what a relay needs of a Scheduler. Its methods may be called concurrently.
+// ScheduleQueue moves scheduled messages into the outbox when they are due. Until then, no method of OutboxQueue sees them.
 type ScheduleQueue interface {
 	// PollScheduled returns those of the destinations that have a row that is due by the database's clock. It
 	// writes nothing. The error wraps ErrSchemaVersion if migration 9 has not run.
-	PollScheduled(ctx context.Context, destinations []string) ([]string, error)
+	PollScheduled(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error)
 
 	// MoveScheduled moves up to limit due rows into the outbox in one transaction, and returns them without
 	// headers and bodies. Each row is moved once, and those of a lane by DueAt and then by ID, whoever else

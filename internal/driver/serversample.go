@@ -2,11 +2,11 @@ package driver
 
 import "context"
 
-// ServerSampler is what this package needs of the database. Its method may be called concurrently.
+// ServerSampler reads the conditions of a PostgreSQL server that cause no error.
 type ServerSampler interface {
-	// Sample sends one statement. Without withHolder it sets only Sample.Restricted, and reads no statistics view. Other
+	// SampleServer sends one statement. Without withHolder it sets only ServerSample.Restricted, and reads no statistics view. Other
 	// databases than PostgreSQL return errors.ErrUnsupported.
-	Sample(ctx context.Context, withHolder bool) (ServerSample, error)
+	SampleServer(ctx context.Context, withHolder bool) (ServerSample, error)
 }
 
 // ServerSample is the state of the server at one moment.
@@ -38,14 +38,3 @@ const (
 	HeldByStandby     = "standby"
 	HeldBySlot        = "replication_slot"
 )
-
-// WatchProvider is implemented by the stores that embed a Provided. That adds nothing to their exported methods.
-type WatchProvider interface{ Watched() ServerSampler }
-
-// WatchProvided implements Provider.
-type WatchProvided struct{ store ServerSampler }
-
-// ProvideWatch returns the Provided of s.
-func ProvideWatch(s ServerSampler) WatchProvided { return WatchProvided{s} }
-
-func (p WatchProvided) Watched() ServerSampler { return p.store }

@@ -5,31 +5,14 @@ import (
 	"time"
 )
 
-// Store keeps the inbox in a database. Tx is the transaction type that handlers get.
+// Store keeps the inbox in a database. Tx is the transaction type that handlers get. Its errors wrap the database
+// driver's, so that Classify and errors.As see them.
 //
-// Its errors wrap the database driver's, so that Classify and errors.As see them.
+// A release may add methods, so only inboxpgx and inboxsql implement it. A wrapper embeds it.
 type Store[Tx any] interface {
-	// Check returns ErrNoSchema if the tables are missing, and ErrSchemaVersion if this release
-	// cannot use them.
-	Check(ctx context.Context) error
-
-	// Register records a consumer and the definition of its key. If another definition is stored,
-	// it returns a *KeyDefinitionError, unless r.Replaces names the stored one.
-	Register(ctx context.Context, r Registration) error
-
-	// Begin opens a transaction and claims the keys, in one round trip if the database allows.
-	// It claims in key order, so that two batches cannot deadlock on their claims. The keys are
-	// distinct, and there may be none.
-	//
-	// Begin waits for keys that other transactions hold, o.LockTimeout in total, and then returns
-	// ErrInFlight. For a leased key it returns a *LeasedError at once. After any error no
-	// transaction is open.
-	//
-	// An expired key is claimed again. If Commit releases that claim, the old row stays as it was.
-	//
-	// A Purger first records each source partition that it has not seen, in a separate
-	// transaction. Later purges of other partitions then do not affect this one's horizon.
-	Begin(ctx context.Context, claims []Claim, o BeginOptions) (Batch[Tx], error)
+	Transactor[Tx]
+	Leaser[Tx]
+	OutboxWriter[Tx]
 
 	// Claim claims a key in the caller's transaction: the key stays claimed if and only if that transaction
 	// commits. Do the work if the outcome is FirstAttempt; for Replay and Conflict, Entry.Stored has the
@@ -44,13 +27,93 @@ type Store[Tx any] interface {
 	// SaveResult stores a result with a key that Claim claimed in tx. It accepts any bytes, but
 	// Record.Decode needs JSON. It returns ErrNotFound if the key does not exist.
 	SaveResult(ctx context.Context, tx Tx, consumer, key string, result []byte, opts ...ClaimOption) error
+}
+
+// Transactor is the part of a Store that the consumer's loop uses. A pipeline implements it too, with a run as Tx.
+type Transactor[Tx any] interface {
+	Tables
+
+	// Begin opens a transaction and claims the keys, in one round trip if the database allows.
+	// It claims in key order, so that two batches cannot deadlock on their claims. The keys are
+	// distinct, and there may be none.
+	//
+	// Begin waits for keys that other transactions hold, o.LockTimeout in total, and then returns
+	// ErrInFlight. For a leased key it returns a *LeasedError at once. After any error no
+	// transaction is open.
+	//
+	// An expired key is claimed again. If Commit releases that claim, the old row stays as it was.
+	//
+	// Begin first records each source partition that it has not seen, in a separate
+	// transaction. Later purges of other partitions then do not affect this one's horizon.
+	Begin(ctx context.Context, claims []Claim, o BeginOptions) (Batch[Tx], error)
+}
+
+// Tables is the part of a Store that does not depend on the transaction type.
+type Tables interface {
+	Database
+	Advisor
+	Copier
+	CrashCounter
+	Eraser
+	Inspector
+	InstanceRecorder
+	KeySampler
+	NameHistorian
+	OutboxAdmin
+	OutboxQueue
+	ParkedAdmin
+	Parker
+	Pauser
+	Peeker
+	Purger
+	Redriver
+	ReplayRecorder
+	ScheduleQueue
+	ServerSampler
+
+	// Check returns ErrNoSchema if the tables are missing, and ErrSchemaVersion if this release
+	// cannot use them.
+	Check(ctx context.Context) error
+
+	// Register records a consumer and the definition of its key. If another definition is stored,
+	// it returns a *KeyDefinitionError, unless r.Replaces names the stored one.
+	Register(ctx context.Context, r Registration) error
 
 	// Lookup returns the row of a key, expired or not, or ErrNotFound. It finds a long key, which
 	// is stored as a hash, by its full text.
 	Lookup(ctx context.Context, key Key) (*Record, error)
 
+	// Steps returns the recorded steps of a key in the order in which they began; nil if there are
+	// none. They are deleted with the key.
+	Steps(ctx context.Context, key Key) ([]Step, error)
+
+	// Checkpoints returns the part of the store that notices lost commits.
+	Checkpoints() Checkpoints
+
+	// LaneHolds returns the part of the store that finds and releases held rows.
+	LaneHolds() LaneHolds
+}
+
+// Database describes a store's database and pool. Its methods send no query.
+type Database interface {
 	// Classify says what kind of failure an error from this database is.
 	Classify(err error) Class
+
+	// PoolSize returns how many transactions can be open at once, or 0 for no limit.
+	PoolSize() int
+
+	// ExpectRequests makes the consumers on the pool leave one more connection free, for requests.
+	ExpectRequests()
+
+	// SingleWriter reports whether the database allows only one writing transaction at a time, as SQLite does.
+	SingleWriter() bool
+
+	// Sharded reports whether the tables are spread over several servers by tenant, as on Citus. A consumer then puts
+	// only one tenant into a batch, so that the batch commits on one server. It is valid after a successful Check.
+	Sharded() bool
+
+	// SQLPool returns the store's sqlstore.DB, for the operator's own transactions. That package imports this one.
+	SQLPool() any
 }
 
 // Registration describes a consumer to Store.Register.
@@ -64,8 +127,7 @@ type Registration struct {
 	// Retention is how long it keeps keys. Zero or negative: for ever.
 	Retention time.Duration
 	// Identity, if not nil, receives the database's identity, which goes into derived outbox ids. It
-	// must survive a restore, and differ between databases. A store that keeps none leaves the value
-	// unchanged. One that has lost it sets "", which makes the ids random.
+	// survives a restore, and differs between databases. It is "" if the database has lost it, which makes the ids random.
 	Identity *string
 }
 
@@ -86,24 +148,3 @@ const (
 	// a failover, a shutdown, or too many connections.
 	ClassUnavailable
 )
-
-// PoolSizer is implemented by stores with a limited number of connections.
-type PoolSizer interface {
-	// PoolSize returns how many transactions can be open at once, or 0 for no limit.
-	PoolSize() int
-}
-
-// SingleWriter is implemented by stores whose database may allow only one writing transaction
-// at a time, as SQLite does. Consumers on such a database batch by default.
-type SingleWriter interface {
-	// SingleWriter reports whether the database has that limit.
-	SingleWriter() bool
-}
-
-// Sharder is implemented by stores whose tables may be spread over several servers by tenant, as on Citus.
-type Sharder interface {
-	// Sharded reports whether the tables are sharded. A consumer then puts only one tenant into a
-	// batch, so that the batch commits on one server. Sharded does not block, and is valid after a
-	// successful Store.Check.
-	Sharded() bool
-}

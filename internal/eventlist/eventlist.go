@@ -43,10 +43,13 @@ type KeyFunc func(m *broker.Message) (driver.Key, bool)
 type Receiver struct {
 	receive Func
 	keyOf   KeyFunc
+	keys    driver.KeySampler
 }
 
-// NewReceiver returns the Receiver that has these functions.
-func NewReceiver(receive Func, keyOf KeyFunc) Receiver { return Receiver{receive, keyOf} }
+// NewReceiver returns the Receiver that has these functions and the consumer's store.
+func NewReceiver(receive Func, keyOf KeyFunc, keys driver.KeySampler) Receiver {
+	return Receiver{receive, keyOf, keys}
+}
 
 func (r *Receiver) receiver() *Receiver { return r }
 
@@ -54,4 +57,9 @@ func (r *Receiver) receiver() *Receiver { return r }
 func Of(consumer interface{ receiver() *Receiver }) (Func, KeyFunc) {
 	r := consumer.receiver()
 	return r.receive, r.keyOf
+}
+
+// KeysOf returns the stored keys of a consumer.
+func KeysOf(consumer interface{ receiver() *Receiver }) driver.KeySampler {
+	return consumer.receiver().keys
 }

@@ -52,7 +52,6 @@ type DatabaseState struct {
 }
 
 // DatabaseMonitor samples the database for one consumer or relay, and logs the changes. Its methods may be called concurrently.
-// A nil *DatabaseMonitor finds nothing.
 type DatabaseMonitor struct {
 	store driver.ServerSampler
 	cfg   DatabaseMonitorConfig
@@ -65,20 +64,14 @@ type DatabaseMonitor struct {
 	timeline timeline
 }
 
-// NewDatabaseMonitor returns nil if p is nil. It does not use the database.
-func NewDatabaseMonitor(p driver.WatchProvider, cfg DatabaseMonitorConfig) *DatabaseMonitor {
-	if p == nil {
-		return nil
-	}
-	return &DatabaseMonitor{store: p.Watched(), cfg: cfg}
+// NewDatabaseMonitor does not use the database.
+func NewDatabaseMonitor(store driver.ServerSampler, cfg DatabaseMonitorConfig) *DatabaseMonitor {
+	return &DatabaseMonitor{store: store, cfg: cfg}
 }
 
 // State returns the result of the last sample, without what was accepted. It is zero while no Run is in progress, and
 // does not use the database.
 func (m *DatabaseMonitor) State() (s DatabaseState) {
-	if m == nil {
-		return s
-	}
 	last := m.state.Load()
 	if last == nil {
 		return s
@@ -95,9 +88,6 @@ func (m *DatabaseMonitor) State() (s DatabaseState) {
 
 // Run takes samples until ctx is canceled. Concurrent calls share them. A failure keeps the last state.
 func (m *DatabaseMonitor) Run(ctx context.Context) {
-	if m == nil {
-		return
-	}
 	m.countRuns(1)
 	defer m.countRuns(-1)
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
@@ -133,9 +123,9 @@ func (m *DatabaseMonitor) sampleIfDue(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
 	withHolder := started.Sub(m.deniedAt) >= deniedDelay
-	sample, err := m.store.Sample(ctx, withHolder)
+	sample, err := m.store.SampleServer(ctx, withHolder)
 	if denied := err; withHolder && sqlstate.IsDenied(denied) {
-		if sample, err = m.store.Sample(ctx, false); err == nil {
+		if sample, err = m.store.SampleServer(ctx, false); err == nil {
 			m.deniedAt = started
 			m.logFinding(ctx, UncheckedFinding(denied))
 		}

@@ -25,7 +25,7 @@ type server struct {
 	fails    func(elapsed time.Duration) bool
 }
 
-func (s *server) Sample(context.Context, bool) (driver.ServerSample, error) {
+func (s *server) SampleServer(context.Context, bool) (driver.ServerSample, error) {
 	elapsed := time.Since(s.started)
 	if s.fails != nil && s.fails(elapsed) {
 		return driver.ServerSample{}, errors.New("gone")
@@ -66,7 +66,7 @@ func TestWhenAHolderIsReported(t *testing.T) {
 				var log strings.Builder
 				s := &c.server
 				s.started = time.Now()
-				m := health.NewDatabaseMonitor(driver.ProvideWatch(s), health.DatabaseMonitorConfig{Log: slog.New(slog.NewTextHandler(&log, nil))})
+				m := health.NewDatabaseMonitor(s, health.DatabaseMonitorConfig{Log: slog.New(slog.NewTextHandler(&log, nil))})
 				const length = 3 * time.Hour // Its samples exceed the monitor's memory.
 				ctx, cancel := context.WithCancel(t.Context())
 				go m.Run(ctx)

@@ -42,7 +42,7 @@ type FormerNameConfig struct {
 
 // FormerNameWatch compares what one name reads with the history. Its methods may be called concurrently.
 type FormerNameWatch struct {
-	store driver.NameHistorian // nil if the store has no history
+	store driver.NameHistorian
 	cfg   FormerNameConfig
 
 	hasUnmatched atomic.Bool // spares Note the lock
@@ -52,23 +52,16 @@ type FormerNameWatch struct {
 	matched   []string
 }
 
-// NewFormerNameWatch returns a FormerNameWatch. With a nil provider it notices nothing. It does not use the database.
-func NewFormerNameWatch(provider driver.HistoryProvider, cfg FormerNameConfig) *FormerNameWatch {
-	w := &FormerNameWatch{cfg: cfg}
-	if provider != nil {
-		w.store = provider.NameHistory()
-	}
-	return w
+// NewFormerNameWatch does not use the database.
+func NewFormerNameWatch(store driver.NameHistorian, cfg FormerNameConfig) *FormerNameWatch {
+	return &FormerNameWatch{store: store, cfg: cfg}
 }
 
 // Load reads the history. It follows the registration of the name. After an error the FormerNameWatch keeps what it knew.
 func (w *FormerNameWatch) Load(ctx context.Context) {
-	if w.store == nil {
-		return
-	}
 	limited, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	history, err := w.store.History(limited, w.cfg.Name)
+	history, err := w.store.NameHistory(limited, w.cfg.Name)
 	if err != nil {
 		w.cfg.Log.LogAttrs(ctx, slog.LevelDebug, w.cfg.Package+": the older names could not be read", slog.Any("error", err)) //nolint:sloglint // Package is a constant.
 		return
@@ -120,7 +113,7 @@ func (w *FormerNameWatch) Note(ctx context.Context, message driver.NameTrace) {
 
 // Run ends the warning about a name that was retired, or whose keys have expired. It returns when ctx is canceled.
 func (w *FormerNameWatch) Run(ctx context.Context) {
-	for w.store != nil && retry.Sleep(ctx, reloadInterval) {
+	for retry.Sleep(ctx, reloadInterval) {
 		if len(w.Names()) > 0 {
 			w.Load(ctx)
 		}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/handling/abilities"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // This file notices that an HTTP endpoint would derive other keys than those that are stored under its name. A
@@ -21,34 +21,6 @@ const (
 	checkTimeout  = 5 * time.Second
 	glanceTimeout = 500 * time.Millisecond
 )
-
-// KeySample describes a stored key that has not expired.
-type KeySample struct {
-	HasTenant bool
-	// Source is the broker.Message.Source of its message.
-	Source string
-}
-
-// KeySampler returns the first and the last key of a consumer, both among those without a tenant and for one tenant.
-type KeySampler func(ctx context.Context, consumer string) ([]KeySample, error)
-
-// SamplerHolder provides a Sampler to Form.Check. Embedding it adds nothing to a type's exported methods.
-type SamplerHolder struct{ sample KeySampler }
-
-// HoldSampler returns the Holder of sample.
-func HoldSampler(sample KeySampler) SamplerHolder { return SamplerHolder{sample} }
-
-// ForwardSampler returns a Holder with the Sampler of store, which may have none.
-func ForwardSampler(store any) SamplerHolder {
-	if found, ok := abilities.Find[provider](store); ok {
-		return SamplerHolder{found.keySampler()}
-	}
-	return SamplerHolder{}
-}
-
-type provider interface{ keySampler() KeySampler }
-
-func (h SamplerHolder) keySampler() KeySampler { return h.sample }
 
 // Tenants says which of an endpoint's keys have a tenant.
 type Tenants int
@@ -77,15 +49,11 @@ func (m *KeyFormMismatch) Error() string {
 	return fmt.Sprintf("%q has stored keys %s, so their duplicates would run again. To keep the keys, %s", m.consumer, m.stored, m.remedy)
 }
 
-// Check returns a *KeyFormMismatch, or the database's error. It returns nil if store has no Holder.
-func (f KeyForm) Check(ctx context.Context, store any) error {
-	sample := ForwardSampler(store).sample
-	if sample == nil {
-		return nil
-	}
+// Check returns a *KeyFormMismatch, or the database's error.
+func (f KeyForm) Check(ctx context.Context, store driver.KeySampler) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	samples, err := sample(ctx, f.Consumer)
+	samples, err := store.SampleKeys(ctx, f.Consumer)
 	if err != nil {
 		return err
 	}
@@ -99,16 +67,16 @@ func (f KeyForm) Check(ctx context.Context, store any) error {
 		}
 	}
 	switch {
-	case f.Tenants == NoTenants && slices.ContainsFunc(samples, func(s KeySample) bool { return s.HasTenant }):
+	case f.Tenants == NoTenants && slices.ContainsFunc(samples, func(s driver.KeySample) bool { return s.HasTenant }):
 		return &KeyFormMismatch{f.Consumer, "with a tenant", "use the Tenant function, or in an App the caller, that has derived them"}
-	case f.Tenants == OnlyTenants && slices.ContainsFunc(samples, func(s KeySample) bool { return !s.HasTenant }):
+	case f.Tenants == OnlyTenants && slices.ContainsFunc(samples, func(s driver.KeySample) bool { return !s.HasTenant }):
 		return &KeyFormMismatch{f.Consumer, "that all callers share", "set no Tenant; in an App, pass ackafter.SharedKeys as the caller"}
 	}
 	return nil
 }
 
 // Glance is Check for a caller that keeps a request waiting. It returns nil unless it finds a mismatch quickly.
-func (f KeyForm) Glance(ctx context.Context, store any) *KeyFormMismatch {
+func (f KeyForm) Glance(ctx context.Context, store driver.KeySampler) *KeyFormMismatch {
 	ctx, cancel := context.WithTimeout(ctx, glanceTimeout)
 	defer cancel()
 	mismatch, _ := errors.AsType[*KeyFormMismatch](f.Check(ctx, store))

@@ -31,12 +31,8 @@ type GrantChecker interface {
 }
 
 // CheckLosses returns the stored reports of a consumer, or with "" of all, and findings about their tables. It returns no
-// error, because everything else works without these tables. p may be nil.
-func CheckLosses(ctx context.Context, p driver.CheckpointProvider, consumer string) (reports []driver.Loss, found []driver.Finding) {
-	if p == nil {
-		return nil, nil
-	}
-	store := driver.CheckpointsOf(p)
+// error, because everything else works without these tables.
+func CheckLosses(ctx context.Context, store driver.Checkpoints, consumer string) (reports []driver.Loss, found []driver.Finding) {
 	reports, err := store.Losses(ctx, consumer)
 	switch {
 	case errors.Is(err, context.Canceled):

@@ -22,7 +22,6 @@ const (
 )
 
 // Sequences remembers which of the tables' sequences lag behind their ids. Its methods may be called concurrently.
-// A nil *Sequences finds none.
 type Sequences struct {
 	store driver.Checkpoints
 
@@ -33,20 +32,14 @@ type Sequences struct {
 	interval time.Duration // until the next look; 0: at once
 }
 
-// NewSequences returns nil if p is nil. It does not use the database.
-func NewSequences(p driver.CheckpointProvider) *Sequences {
-	if p == nil {
-		return nil
-	}
-	return &Sequences{store: driver.CheckpointsOf(p)}
+// NewSequences does not use the database.
+func NewSequences(store driver.Checkpoints) *Sequences {
+	return &Sequences{store: store}
 }
 
 // Check looks at the sequences, and returns a finding for each that lags. It returns no error, because other checks
 // report an outage.
 func (s *Sequences) Check(ctx context.Context) (found []driver.Finding) {
-	if s == nil {
-		return nil
-	}
 	lagging, err := s.store.LaggingSequences(ctx)
 	s.record(lagging, err)
 	for _, sequence := range lagging {
@@ -79,9 +72,6 @@ func sequenceAdvice(advance string) string {
 
 // Poll calls Check if that is due: at first, after Invalidate, and at intervals while a sequence lags.
 func (s *Sequences) Poll(ctx context.Context) {
-	if s == nil {
-		return
-	}
 	s.mu.Lock()
 	isDue := !s.isSound && time.Since(s.lookedAt) >= s.interval
 	s.mu.Unlock()
@@ -101,9 +91,6 @@ func (s *Sequences) AwaitRepair(ctx context.Context) {
 
 // Invalidate says that another server may have taken over. It does not block.
 func (s *Sequences) Invalidate() {
-	if s == nil {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.isSound = false
@@ -112,9 +99,6 @@ func (s *Sequences) Invalidate() {
 
 // Lagging returns Health.LaggingSequences. It does not use the database.
 func (s *Sequences) Lagging() (statements []string) {
-	if s == nil {
-		return nil
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, sequence := range s.lagging {

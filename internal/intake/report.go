@@ -37,9 +37,6 @@ type Source struct {
 	UnwrapSNS bool `json:"unwrap_sns,omitempty"`
 }
 
-// Leasing is implemented by a store for which Report.Leases is true.
-type Leasing interface{ LeasesKeys() }
-
 // Encode returns the stored form.
 func (r *Report) Encode() string {
 	text, err := json.Marshal(r)

@@ -15,7 +15,7 @@ import (
 const (
 	// LongestRest limits a rest.
 	LongestRest = 2 * time.Second
-	// restFactor times the cost is the rest. Until Longest applies, a poll uses about 2% of one connection's time.
+	// restFactor times the cost is the rest. Until LongestRest applies, a poll uses about 2% of one connection's time.
 	restFactor = 50
 	// A healthy poll costs less than freeTime, and freePerRow for each row of its result.
 	freeTime   = 5 * time.Millisecond
@@ -47,22 +47,14 @@ type PollPacer struct {
 	pingedAt time.Time
 }
 
-type pacerKey struct{}
-
-// Measure returns the context for a call of the store. A context passes through users' wrappers.
-func (p *PollPacer) Measure(ctx context.Context) context.Context {
-	p.last = Poll{}
-	return context.WithValue(ctx, pacerKey{}, p)
-}
-
-// RecordPoll gives a measurement to the PollPacer of ctx, if there is one.
-func RecordPoll(ctx context.Context, poll Poll) {
-	if p, ok := ctx.Value(pacerKey{}).(*PollPacer); ok {
+// Record takes a store's measurement of the last poll. It does nothing if p is nil.
+func (p *PollPacer) Record(poll Poll) {
+	if p != nil {
 		p.last = poll
 	}
 }
 
-// Rest returns how long to wait after the last poll, up to Longest. It is zero if the store has recorded none. After
+// Rest returns how long to wait after the last poll, up to LongestRest. It is zero if the store has recorded none. After
 // slow polls it may ping the database.
 func (p *PollPacer) Rest(ctx context.Context) time.Duration {
 	poll := p.last

@@ -50,7 +50,7 @@ func TestRest(t *testing.T) {
 					}
 					var rest time.Duration
 					for range p.polls {
-						retry.RecordPoll(pacer.Measure(t.Context()), retry.Poll{Took: p.took, RoundTrips: 1 + p.trips, Rows: p.rows, Ping: ping})
+						pacer.Record(retry.Poll{Took: p.took, RoundTrips: 1 + p.trips, Rows: p.rows, Ping: ping})
 						rest = pacer.Rest(t.Context())
 						<-time.After(100 * ms)
 					}

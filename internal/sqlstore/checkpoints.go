@@ -144,10 +144,9 @@ where p.consumer = $1 and p.worker = $2 and `+IsPending+` and p.lease_until > {s
 	})
 }
 
-// PassFence applies the caller's driver.Fence, if it has one, before a transaction begins on conn. run sends a
+// PassFence applies a fence, which may be nil, before a transaction begins on conn. run sends a
 // query on conn, which happens once for a new connection.
-func PassFence[Conn any](ctx context.Context, s *Store, conn *Conn, run Runner) error {
-	fence := driver.FenceOf(ctx)
+func PassFence[Conn any](ctx context.Context, s *Store, fence driver.Fence, conn *Conn, run Runner) error {
 	if fence == nil {
 		return nil
 	}

@@ -22,9 +22,9 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 			Where: `p.consumer = $1 and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start} {replan}`,
 			Lock:  "try-lock", Set: `copy_at = {now} + {interval $3}`, Returning: messageColumns,
 		}
-		search := s.newSearch()
+		search := s.newSearch(r.Pacer)
 		found, err := exists(ctx, search.read, due.Rows(), r.Consumer)
-		search.record(ctx, 0, err)
+		search.record(0, err)
 		if err != nil || !found {
 			return nil, err
 		}

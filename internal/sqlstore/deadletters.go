@@ -8,7 +8,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/loop/lanehold"
 )
 
 const (
@@ -22,26 +21,21 @@ func (s *Store) RetryParked(ctx context.Context, ids []int64) (int, error) {
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	return call(ctx, s, "retry parked messages", func(ctx context.Context) (total int, err error) {
-		writes := RetryRows(ids, lanehold.From(ctx))
-		changed := make([]int, len(writes))
-		for i := range writes {
-			writes[i].Affected = &changed[i]
-		}
-		err = s.write(ctx, writes...)
-		for _, n := range changed {
-			total += n
-		}
-		return total, err
+	return call(ctx, s, "retry parked messages", func(ctx context.Context) (int, error) {
+		return s.count(ctx, retryRows(ids))
 	})
 }
 
-// RetryRows returns the statements of RetryParked. A row that is held already stays so.
-func RetryRows(ids []int64, holds lanehold.Holds) (writes []Statement) {
+// RetryRows returns the statements of RetryParked with holds. A row that is held already stays so.
+func RetryRows(ids []int64, holds driver.Holds) (writes []Statement) {
 	for d, held := range holds {
 		writes = append(writes, HoldRows(held, d))
 	}
-	return append(writes, ChangeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids)))
+	return append(writes, retryRows(ids))
+}
+
+func retryRows(ids []int64) Statement {
+	return ChangeParked(`p.state in ('dead', 'retry') and `+NotLeased, retryNow).With(IDList(ids))
 }
 
 // LockParked locks those of the rows that a retry or a discard would change, and returns their ids. Unless
@@ -79,13 +73,13 @@ func LockRetry(ctx context.Context, run Runner, row *driver.ParkedRecord) (found
 }
 
 // RedriveParked implements [driver.Redriver].
-func (s *Store) RedriveParked(ctx context.Context, row *driver.ParkedRecord, headers broker.Headers) error {
+func (s *Store) RedriveParked(ctx context.Context, row *driver.ParkedRecord, headers broker.Headers, hold time.Duration) error {
 	return s.db.Call(ctx, "redrive dead letter", func(ctx context.Context) error {
 		set := retryNow
 		args := []any{row.ID, Micros(row.Died), column.EncodeHeaders(headers)}
-		for d := range lanehold.From(ctx) {
+		if hold > 0 {
 			set = retryHeld(`$4`)
-			args = append(args[:3], d.Microseconds())
+			args = append(args, hold.Microseconds())
 		}
 		return s.write(ctx, statement(`update @inbox_parked as p set `+set+`, headers = $3
 where p.id = $1 and p.state = 'dead' and `+diedAt+` = {time $2}`, args...))

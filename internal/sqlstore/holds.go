@@ -7,7 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/loop/lanehold"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // A hold, see package lanehold, is a lease without a token. So every release leaves the row alone until the hold ends, and
@@ -40,29 +40,29 @@ func HoldRows(ids []int64, d time.Duration) Statement {
 	return ChangeParked(joinsLane, retryHeld(`$2`)).With(IDList(ids), d.Microseconds())
 }
 
-// WriterLister is a DB that has its own way to implement lanehold.Store.Writers. It reports false if it has not.
+// WriterLister is a DB that has its own way to implement driver.LaneHolds.Writers. It reports false if it has not.
 type WriterLister interface {
 	Writers(ctx context.Context) (names []string, isOwn bool, err error)
 }
 
-// laneHolds implements lanehold.Store.
+// laneHolds implements driver.LaneHolds.
 type laneHolds struct{ store *Store }
 
-func (h laneHolds) Held(ctx context.Context, consumer string) ([]lanehold.Row, error) {
+func (h laneHolds) Held(ctx context.Context, consumer string, pacer *retry.PollPacer) ([]driver.HeldRow, error) {
 	// With an equality, PostgreSQL would drop the ORDER BY, and could read the unique index of a table that seems empty.
 	const query = `select p.id, p.lane, {micros p.lease_until} ` + pendingInLane + ` and ` + dueAt + ` between ` + holdMark + ` and ` + holdMark + `
   and p.token is null and p.lease_until > {start} {replan} order by ` + dueAt + ` limit $2`
-	return call(ctx, h.store, ofConsumer("find held messages", consumer), func(ctx context.Context) ([]lanehold.Row, error) {
-		search := h.store.newSearch()
-		rows, err := Query(ctx, search.read, statement(query, consumer, maxHeld), func(r *lanehold.Row) []any {
+	return call(ctx, h.store, ofConsumer("find held messages", consumer), func(ctx context.Context) ([]driver.HeldRow, error) {
+		search := h.store.newSearch(pacer)
+		rows, err := Query(ctx, search.read, statement(query, consumer, maxHeld), func(r *driver.HeldRow) []any {
 			return []any{&r.ID, (*laneColumn)(&r.Lane), &r.Until}
 		})
-		search.record(ctx, len(rows), err)
+		search.record(len(rows), err)
 		return rows, err
 	})
 }
 
-func (h laneHolds) Release(ctx context.Context, rows []lanehold.Row) error {
+func (h laneHolds) Release(ctx context.Context, rows []driver.HeldRow) error {
 	release := ChangeParked(`p.token is null and p.lease_until {in-times $2}`, `lease_until = null, next_attempt_at = {now}`)
 	const batchSize = 500
 	return h.store.db.Call(ctx, "release held messages", func(ctx context.Context) error {

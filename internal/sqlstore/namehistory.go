@@ -29,54 +29,52 @@ order by o.first_seen_at desc limit 20`
 	selectSourcesRead = `select source from @inbox_horizons where consumer = $1 and source <> '' order by source limit 10000`
 )
 
-// nameHistory implements driver.NameHistorian.
-type nameHistory struct{ store *Store }
-
-func (h nameHistory) History(ctx context.Context, name string) (driver.NameHistory, error) {
+// NameHistory implements [driver.NameHistorian].
+func (s *Store) NameHistory(ctx context.Context, name string) (driver.NameHistory, error) {
 	type olderName struct {
 		name   string
 		before time.Time // the first start of the newer name
 	}
-	return call(ctx, h.store, ofConsumer("look for a former name", name), func(ctx context.Context) (history driver.NameHistory, err error) {
+	return call(ctx, s, ofConsumer("look for a former name", name), func(ctx context.Context) (history driver.NameHistory, err error) {
 		query := statement(selectOlderNames, name, driver.RetiredAt.UnixMicro(), longestRollout.Microseconds())
-		all, err := Query(ctx, h.store.db.Read, query, func(o *olderName) []any { return []any{&o.name, (*column.Time)(&o.before)} })
+		all, err := Query(ctx, s.db.Read, query, func(o *olderName) []any { return []any{&o.name, (*column.Time)(&o.before)} })
 		if err != nil {
 			return history, err
 		}
 		for _, older := range all {
-			keys, err := h.sampleKeys(ctx, older.name, older.before.Add(clockStep))
+			keys, err := s.sampleKeys(ctx, older.name, older.before.Add(clockStep))
 			if err != nil {
 				return history, err
 			}
 			if len(keys) == 0 { // The names have started together.
 				continue
 			}
-			sources, err := h.sourcesRead(ctx, older.name)
+			sources, err := s.sourcesRead(ctx, older.name)
 			if err != nil {
 				return history, err
 			}
 			history.Older = append(history.Older, driver.OlderName{Name: older.name, Traces: slices.Concat(keys, sources)})
 		}
 		if len(history.Older) > 0 {
-			history.Own, err = h.sourcesRead(ctx, name)
+			history.Own, err = s.sourcesRead(ctx, name)
 		}
 		return history, err
 	})
 }
 
 // sourcesRead misses the sources whose messages have neither a position nor a time.
-func (h nameHistory) sourcesRead(ctx context.Context, name string) ([]driver.NameTrace, error) {
-	return Query(ctx, h.store.db.Read, statement(selectSourcesRead, name), func(t *driver.NameTrace) []any { return []any{&t.Source} })
+func (s *Store) sourcesRead(ctx context.Context, name string) ([]driver.NameTrace, error) {
+	return Query(ctx, s.db.Read, statement(selectSourcesRead, name), func(t *driver.NameTrace) []any { return []any{&t.Source} })
 }
 
 // sampleKeys returns some unexpired keys that were stored before a time.
-func (h nameHistory) sampleKeys(ctx context.Context, name string, before time.Time) (traces []driver.NameTrace, err error) {
-	db := h.store.db
+func (s *Store) sampleKeys(ctx context.Context, name string, before time.Time) (traces []driver.NameTrace, err error) {
+	db := s.db
 	tenants := sampledTenants
 	if db.Dialect().IsCitus() {
 		tenants = 1 // A search for more would read all keys.
 	}
-	scopes, err := db.Dialect().FindScopes(ctx, h.store.readByIndex, "inbox", KeyRange{Consumer: name, To: string(utf8.MaxRune)}, tenants)
+	scopes, err := db.Dialect().FindScopes(ctx, s.readByIndex, "inbox", KeyRange{Consumer: name, To: string(utf8.MaxRune)}, tenants)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +93,7 @@ func (h nameHistory) sampleKeys(ctx context.Context, name string, before time.Ti
 	for _, scope := range scopes[:min(len(scopes), tenants)] {
 		first := statement(keys+` order by i.message_key limit $3`, scope.Tenant, name, sampledKeys).Each(keep)
 		last := statement(keys+` order by i.message_key desc limit $3`, scope.Tenant, name, sampledKeys).Each(keep)
-		if err := h.store.readByIndex(ctx, first, last); err != nil {
+		if err := s.readByIndex(ctx, first, last); err != nil {
 			return nil, err
 		}
 	}

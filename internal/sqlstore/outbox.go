@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
 	"github.com/ackafter/ackafter/migrations"
@@ -198,16 +199,16 @@ func outboxDest(r *driver.OutboxRecord) []any {
 }
 
 // PollOutbox implements [driver.OutboxQueue]. It does not look up whether the lane of a row is held.
-func (s *Store) PollOutbox(ctx context.Context, destinations []string) ([]string, error) {
+func (s *Store) PollOutbox(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error) {
 	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
-		return s.destinationsWhere(ctx, destinations, hasWork)
+		return s.destinationsWhere(ctx, pacer, destinations, hasWork)
 	})
 }
 
 // destinationsWhere returns the destinations that meet a condition.
-func (s *Store) destinationsWhere(ctx context.Context, destinations []string, condition func(destination string) string) (all []string, err error) {
-	search := s.newSearch()
-	defer func() { search.record(ctx, len(destinations), err) }()
+func (s *Store) destinationsWhere(ctx context.Context, pacer *retry.PollPacer, destinations []string, condition func(destination string) string) (all []string, err error) {
+	search := s.newSearch(pacer)
+	defer func() { search.record(len(destinations), err) }()
 	if !s.Sharded() && !s.db.Dialect().ConstantRanges {
 		names := List(destinations, func(name string) []any { return []any{name} })
 		return Query(ctx, search.read, statement(`select d.name from {list $1 name text} as d where (`+condition(`d.name`)+`) {replan}`, names),
@@ -232,16 +233,16 @@ func hasWork(destination string) string {
 }
 
 // ScanOutbox implements [driver.OutboxQueue].
-func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int) ([]driver.OutboxEntry, error) {
+func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int, pacer *retry.PollPacer) ([]driver.OutboxEntry, error) {
 	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
 		release := Change{Table: "inbox_outbox", As: "r", Hint: `{indexed-by inbox_outbox_due}`, Set: `retry_at = null`,
 			Where: `{found-by from @inbox_outbox as f where ` + isReleased + ` order by retry_at} {filter ` + isReleased + `}`}.With(destination, limit)
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
 			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 		if !s.db.Dialect().Embedded {
-			search := s.newSearch()
+			search := s.newSearch(pacer)
 			err = search.write(ctx, statement(`{read-by-index}`), release, scan)
-			search.record(ctx, len(entries), err)
+			search.record(len(entries), err)
 			return entries, err
 		}
 		// The scan steps over all held rows, so it must not have SQLite's write lock.

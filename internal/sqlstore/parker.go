@@ -38,9 +38,9 @@ func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased
 			r.MaxBytes = math.MaxInt64
 		}
 		q := s.turns.Begin(r.Consumer)
-		search := s.newSearch()
+		search := s.newSearch(r.Pacer)
 		found, err := s.findDue(ctx, search.read, &r, &q)
-		search.record(ctx, len(found.NoLane)+len(found.ChangedOrDue)+found.Walk.Steps, err)
+		search.record(len(found.NoLane)+len(found.ChangedOrDue)+found.Walk.Steps, err)
 		if err != nil {
 			s.turns.Failed(&q)
 			return leased, err

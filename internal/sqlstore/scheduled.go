@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 const (
@@ -32,14 +33,14 @@ func scheduledDest(r *driver.OutboxRecord) []any {
 	}
 }
 
-// AddScheduled implements driver.Scheduler.AddScheduled, as AddOutbox does its method.
+// AddScheduled implements driver.OutboxWriter.AddScheduled, as AddOutbox does its method.
 func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxRecord) error {
 	due := r.DueAt.Add(time.Microsecond - 1).UnixMicro() // Rounding down would send it early.
 	return asSession(ctx, d, run, "inbox_scheduled", statement(`insert into @inbox_scheduled (`+insertedColumns+`, due_at)
 values ($1, $2, $3, $4, $5, $6, $7, $8, $9, {now}, {time $10})`, append(insertedArgs(r, column.Key(r.MessageKey)), due)...))
 }
 
-// CancelScheduled implements driver.Scheduler.CancelScheduled. It races with a move for the row's lock.
+// CancelScheduled implements driver.OutboxWriter.CancelScheduled. It races with a move for the row's lock.
 func CancelScheduled(ctx context.Context, d *Dialect, run Runner, tenant, messageID string) (bool, error) {
 	var n int
 	err := asSession(ctx, d, run, "", statement(`delete from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
@@ -48,9 +49,9 @@ where tenant = $1 and message_id = $2 {replan}`, tenant, messageID).Count(&n))
 }
 
 // PollScheduled implements [driver.ScheduleQueue].
-func (s *Store) PollScheduled(ctx context.Context, destinations []string) ([]string, error) {
+func (s *Store) PollScheduled(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error) {
 	return callFlow(ctx, s, "poll scheduled messages", "a scheduled message", func(ctx context.Context) ([]string, error) {
-		return s.destinationsWhere(ctx, destinations, func(destination string) string {
+		return s.destinationsWhere(ctx, pacer, destinations, func(destination string) string {
 			return `(select o.id ` + dueScheduled + destination + ` order by o.due_at, o.id limit 1) is not null`
 		})
 	})

@@ -14,9 +14,12 @@ const transactionTrips = 3
 type measuredSearch struct {
 	store *Store
 	poll  retry.Poll
+	pacer *retry.PollPacer // may be nil
 }
 
-func (s *Store) newSearch() *measuredSearch { return &measuredSearch{store: s} }
+func (s *Store) newSearch(pacer *retry.PollPacer) *measuredSearch {
+	return &measuredSearch{store: s, pacer: pacer}
+}
 
 // read is DB.Read.
 func (m *measuredSearch) read(ctx context.Context, queries ...Statement) error {
@@ -41,13 +44,13 @@ func (m *measuredSearch) run(ctx context.Context, run Runner, statements []State
 }
 
 // record reports a search that has succeeded with a number of rows. SQLite keeps no dead rows, and has no server to spare.
-func (m *measuredSearch) record(ctx context.Context, rows int, err error) {
+func (m *measuredSearch) record(rows int, err error) {
 	if err != nil || m.store.db.Dialect().Embedded {
 		return
 	}
 	m.poll.Rows = rows
 	m.poll.Ping = m.store.ping
-	retry.RecordPoll(ctx, m.poll)
+	m.pacer.Record(m.poll)
 }
 
 // ping has an argument, because some drivers then need another round trip, as they do for a search.

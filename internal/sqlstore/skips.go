@@ -9,7 +9,7 @@ import (
 // SkipReason is the text of the reason that Skips stored for row i of table inbox, or NULL.
 const SkipReason = `{skipped i.result_meta}`
 
-// Skips collects the skipped keys of a batch, see driver.SkipRecorder.
+// Skips collects the skipped keys of a batch, see driver.Batch.
 type Skips []skipped
 
 // skipped is one statement. Citus can route it, because it has one tenant.

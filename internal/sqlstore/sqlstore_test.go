@@ -53,25 +53,8 @@ func TestStateOverrulesItsClass(t *testing.T) {
 // Both stores embed Store, so a new exported method would become public API.
 func TestStoreExportsOnlyDriverMethods(t *testing.T) {
 	t.Parallel()
-	allowed := []string{"Register", "Lookup", "Extend", "Steps", "GiveUp"}
-	for m := range reflect.TypeFor[interface {
-		driver.Copier
-		driver.CrashCounter
-		driver.Eraser
-		driver.Inspector
-		driver.InstanceRecorder
-		driver.OutboxAdmin
-		driver.OutboxQueue
-		driver.ParkedAdmin
-		driver.Parker
-		driver.Pauser
-		driver.Peeker
-		driver.Purger
-		driver.Redriver
-		driver.ReplayRecorder
-		driver.ScheduleQueue
-		driver.Sharder
-	}]().Methods() {
+	var allowed []string
+	for m := range reflect.TypeFor[driver.Store[any]]().Methods() {
 		allowed = append(allowed, m.Name)
 	}
 	for m := range reflect.TypeFor[*sqlstore.Store]().Methods() {

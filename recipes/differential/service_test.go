@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
-	"github.com/ackafter/ackafter/pipeline"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 // service is a handler with a new pool and store.
 type service[Tx any] struct {
 	d        *target
-	store    pipeline.Store[Tx]
+	store    inbox.Store[Tx]
 	handler  func(r *run) error
 	newRun   func(tx Tx) *run
 	transact func(ctx context.Context, fn func(Tx) error) error // a plain transaction

@@ -24,7 +24,6 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
@@ -34,8 +33,8 @@ import (
 // site is a store on a pool of one connection, with the table effects.
 type site[Tx any] struct {
 	store interface {
-		pipeline.Store[Tx]
-		driver.OutboxStore[Tx]
+		inbox.Store[Tx]
+		inbox.Store[Tx]
 	}
 	write func(ctx context.Context, tx Tx, id string) error
 	count func(ctx context.Context, id string) (int, error) // through the pool

@@ -13,7 +13,6 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -27,7 +26,7 @@ func init() {
 	}
 }
 
-func answer[Tx any](in inbox.Store[Tx], out driver.OutboxStore[Tx]) error {
+func answer[Tx any](in inbox.Store[Tx], out inbox.Store[Tx]) error {
 	box, err := outbox.New(out, nil)
 	if err != nil {
 		return err

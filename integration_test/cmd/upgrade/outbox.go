@@ -16,9 +16,9 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -50,7 +50,7 @@ func init() {
 	}
 }
 
-func serveOutbox[Tx any](store driver.OutboxStore[Tx], db *sql.DB, transact func(context.Context, func(Tx) error) error) error {
+func serveOutbox[Tx any](store inbox.Store[Tx], db *sql.DB, transact func(context.Context, func(Tx) error) error) error {
 	const destination = "orders"
 	box, err := outbox.New(store, &outbox.Config{PollInterval: 20 * time.Millisecond})
 	if err != nil {

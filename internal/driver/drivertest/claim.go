@@ -14,7 +14,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 func claimRules[Tx any]() []storeRule[Tx] {
@@ -196,10 +195,8 @@ func longKeys[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	again.Abort()
-	if in, ok := abilities.Find[driver.Inspector](s.Store); ok {
-		if rows, err := in.Find(s.ctx, keys[3]); err != nil || len(rows) != 1 || rows[0].MessageKey != keys[3] {
-			s.Errorf("Find of a long key: %d rows, %v", len(rows), err)
-		}
+	if rows, err := s.Store.Find(s.ctx, keys[3]); err != nil || len(rows) != 1 || rows[0].MessageKey != keys[3] {
+		s.Errorf("Find of a long key: %d rows, %v", len(rows), err)
 	}
 }
 

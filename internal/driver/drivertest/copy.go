@@ -37,7 +37,7 @@ func copyRequest(limit int, d time.Duration) driver.CopyRequest {
 // leaseCopies leases copies and checks that they have these keys.
 func (s *storeSuite[Tx]) leaseCopies(r driver.CopyRequest, keys ...string) []driver.ParkedRecord {
 	s.Helper()
-	rows, err := s.copier().LeaseCopies(s.ctx, r)
+	rows, err := s.Store.LeaseCopies(s.ctx, r)
 	if err != nil {
 		s.Fatalf("LeaseCopies: %v", err)
 	}
@@ -68,7 +68,7 @@ func leasesOf(rows []driver.ParkedRecord) []driver.Lease {
 
 func (s *storeSuite[Tx]) endCopies(rows ...driver.ParkedRecord) {
 	s.Helper()
-	if err := s.copier().EndCopies(s.ctx, leasesOf(rows)); err != nil {
+	if err := s.Store.EndCopies(s.ctx, leasesOf(rows)); err != nil {
 		s.Fatalf("EndCopies: %v", err)
 	}
 }
@@ -83,7 +83,7 @@ func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 	if !r.CopiedAt.IsZero() && time.Since(r.CopiedAt).Abs() > time.Hour {
 		s.Errorf("%s: copied at %v", key, r.CopiedAt)
 	}
-	rows, err := s.inspector().ListParked(s.ctx, driver.ParkedFilter{MessageKey: key})
+	rows, err := s.Store.ListParked(s.ctx, driver.ParkedFilter{MessageKey: key})
 	if err != nil || len(rows) != 1 || !rows[0].CopyAt.Equal(r.CopyAt) || !rows[0].CopiedAt.Equal(r.CopiedAt) {
 		s.Errorf("%s: ListParked and GetParked differ: %+v, %v", key, rows, err)
 	}
@@ -92,7 +92,6 @@ func (s *storeSuite[Tx]) wantCopy(key string, wanted, made bool) {
 // Only a dead letter that was parked with Copy needs a copy, and only after the commit. A leased row
 // has the complete message.
 func copyWanted[Tx any](s *storeSuite[Tx]) {
-	s.copier()
 	gone := s.begin()
 	s.park(gone, -1, copied("rolled back", ""))
 	if !s.h.OneWriter {
@@ -128,7 +127,7 @@ func copyWanted[Tx any](s *storeSuite[Tx]) {
 
 // Concurrent callers never lease the same copy.
 func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
-	c := s.copier()
+	c := s.Store
 	const rows, askers = 40, 4
 	var all []driver.Parked
 	for i := range rows {
@@ -189,7 +188,7 @@ func copyLeasedToOne[Tx any](s *storeSuite[Tx]) {
 // A copy whose lease has expired is leased again. The earlier holder can neither postpone nor end the
 // new lease, but its copy is recorded.
 func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
-	c := s.copier()
+	c := s.Store
 	s.parkAll(copied("k1", ""))
 	late := s.leaseCopies(copyRequest(10, 2*time.Second), "k1")
 	s.leaseCopies(copyRequest(10, time.Minute))
@@ -210,7 +209,7 @@ func copyLeaseRunsOut[Tx any](s *storeSuite[Tx]) {
 
 // A finished copy is not leased again. A postponed one is leased when it is due.
 func copyEnded[Tx any](s *storeSuite[Tx]) {
-	c := s.copier()
+	c := s.Store
 	s.parkAll(copied("k1", ""), copied("k2", ""), copied("k3", ""))
 	rows := s.leaseCopies(copyRequest(10, time.Minute), "k1", "k2", "k3")
 	s.endCopies(rows[0])
@@ -244,7 +243,7 @@ func copyEnded[Tx any](s *storeSuite[Tx]) {
 // LeaseCopies returns the consumer's own rows, the longest due first, up to the limit. It rejects a
 // limit or duration that is not positive.
 func copyOrder[Tx any](s *storeSuite[Tx]) {
-	c := s.copier()
+	c := s.Store
 	other := copied("other", "")
 	other.Consumer = "shipping"
 	for _, p := range []driver.Parked{copied("k3", ""), copied("k1", ""), other, copied("k2", "")} {
@@ -269,8 +268,6 @@ func copyOrder[Tx any](s *storeSuite[Tx]) {
 // A retried, discarded or purged message needs no copy. Ending a copy that was in progress records
 // only that it was made.
 func copyAfterOperator[Tx any](s *storeSuite[Tx]) {
-	s.parkedAdmin()
-	s.copier()
 	s.parkAll(copied("retried", ""), copied("discarded", ""), copied("purged", ""))
 	rows := s.leaseCopies(copyRequest(10, 50*time.Millisecond), "retried", "discarded", "purged")
 	s.retryNow("retried")
@@ -280,7 +277,7 @@ func copyAfterOperator[Tx any](s *storeSuite[Tx]) {
 	s.leaseCopies(copyRequest(10, time.Minute))
 	s.wantCopy("retried", false, false)
 	s.wantCopy("discarded", false, false)
-	if err := s.copier().PostponeCopies(s.ctx, leasesOf(rows), 0); err != nil {
+	if err := s.Store.PostponeCopies(s.ctx, leasesOf(rows), 0); err != nil {
 		s.Errorf("PostponeCopies: %v", err)
 	}
 	s.endCopies(rows...)
@@ -298,8 +295,6 @@ func copyAfterOperator[Tx any](s *storeSuite[Tx]) {
 
 // A message that dies again with Copy needs a new copy, whatever happened to the first.
 func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
-	s.parkedAdmin()
-	s.copier()
 	s.parkAll(copied("k1", ""))
 	before := s.leaseCopies(copyRequest(10, time.Minute), "k1")
 	for _, want := range []bool{true, false} {
@@ -333,7 +328,6 @@ func copyDiedAgain[Tx any](s *storeSuite[Tx]) {
 
 // LeaseCopies skips a locked row without waiting.
 func copyLocked[Tx any](s *storeSuite[Tx]) {
-	s.copier()
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: leasing waits for any open transaction")
 	}

@@ -19,23 +19,23 @@ type copyMutant struct {
 
 func (m *mutantStore) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver.ParkedRecord, error) {
 	if m.copy.lease == nil {
-		return m.Copier.LeaseCopies(ctx, r)
+		return m.store.LeaseCopies(ctx, r)
 	}
-	return m.copy.lease(ctx, m.Copier, r)
+	return m.copy.lease(ctx, m.store, r)
 }
 
 func (m *mutantStore) EndCopies(ctx context.Context, leases []driver.Lease) error {
 	if m.copy.end == nil {
-		return m.Copier.EndCopies(ctx, leases)
+		return m.store.EndCopies(ctx, leases)
 	}
 	return m.copy.end(ctx, m, leases)
 }
 
 func (m *mutantStore) PostponeCopies(ctx context.Context, leases []driver.Lease, d time.Duration) error {
 	if m.copy.postpone == nil {
-		return m.Copier.PostponeCopies(ctx, leases, d)
+		return m.store.PostponeCopies(ctx, leases, d)
 	}
-	return m.copy.postpone(ctx, m.Copier, leases, d)
+	return m.copy.postpone(ctx, m.store, leases, d)
 }
 
 // copyMutants are stores that lose, double or invent copies.
@@ -89,7 +89,7 @@ func copyMutants() map[string]mutant {
 				if r, err := m.GetParked(ctx, l.ID); err == nil && !r.CopyAt.IsZero() {
 					l.Token = r.CopyAt.UnixMicro()
 				}
-				if err := m.Copier.EndCopies(ctx, []driver.Lease{l}); err != nil {
+				if err := m.store.EndCopies(ctx, []driver.Lease{l}); err != nil {
 					return err
 				}
 			}

@@ -23,7 +23,7 @@ func crashCounterRules[Tx any]() []storeRule[Tx] {
 // beat sends a heartbeat and returns the Runs that were recorded before it.
 func (s *storeSuite[Tx]) beat(consumer string, r driver.RunRecord) []driver.RunRecord {
 	s.Helper()
-	runs, err := s.crashCounter().Beat(s.ctx, consumer, r)
+	runs, err := s.Store.Beat(s.ctx, consumer, r)
 	if err != nil {
 		s.Fatalf("Beat: %v", err)
 	}
@@ -45,7 +45,7 @@ func (s *storeSuite[Tx]) wantRuns(runs []driver.RunRecord, ids ...string) {
 // Beat records a Run, and returns the earlier records with their ages. EndRuns deletes them. Each
 // consumer has its own.
 func beats[Tx any](s *storeSuite[Tx]) {
-	m := s.crashCounter()
+	m := s.Store
 	one := driver.RunRecord{ID: "1", Worker: "w1", Host: "h1"}
 	two := driver.RunRecord{ID: "22", Worker: "w\x002"}
 	s.wantRuns(s.beat("billing", one))
@@ -79,14 +79,14 @@ func beats[Tx any](s *storeSuite[Tx]) {
 
 func (s *storeSuite[Tx]) mark(c driver.Claim, want int) {
 	s.Helper()
-	if n, err := s.crashCounter().MarkStart(s.ctx, c); err != nil || n != want {
+	if n, err := s.Store.MarkStart(s.ctx, c); err != nil || n != want {
 		s.Errorf("MarkStart of %q: %d, %v; want %d", short(c.MessageKey), n, err, want)
 	}
 }
 
 func (s *storeSuite[Tx]) unmark(c driver.Claim, all bool) {
 	s.Helper()
-	if err := s.crashCounter().UnmarkStart(s.ctx, c, all); err != nil {
+	if err := s.Store.UnmarkStart(s.ctx, c, all); err != nil {
 		s.Errorf("UnmarkStart of %q: %v", short(c.MessageKey), err)
 	}
 }
@@ -94,7 +94,6 @@ func (s *storeSuite[Tx]) unmark(c driver.Claim, all bool) {
 // MarkStart commits one more mark. UnmarkStart removes one or all. Marks are counted by tenant,
 // consumer, key and fingerprint, and do not block a claim.
 func marks[Tx any](s *storeSuite[Tx]) {
-	s.crashCounter()
 	c := claim("a")
 	others := []driver.Claim{claim("b"), c, c, c, c}
 	others[1].Tenant = "t"
@@ -131,7 +130,7 @@ func marks[Tx any](s *storeSuite[Tx]) {
 
 // Concurrent marks of one message are all counted, at every isolation level.
 func marksOfMany[Tx any](s *storeSuite[Tx]) {
-	m := s.crashCounter()
+	m := s.Store
 	const n = 4
 	var done [n]<-chan error
 	for i := range done {
@@ -157,7 +156,6 @@ func marksOfMany[Tx any](s *storeSuite[Tx]) {
 
 // A message gets no mark while its key has an unexpired row.
 func noMarkForDone[Tx any](s *storeSuite[Tx]) {
-	s.crashCounter()
 	c := claim("a")
 	c.Retention = 200 * time.Millisecond
 	s.handle(c, nil)
@@ -172,7 +170,7 @@ func noMarkForDone[Tx any](s *storeSuite[Tx]) {
 
 // A mark expires MarkRetention after its last change.
 func oldMarks[Tx any](s *storeSuite[Tx]) {
-	m := s.crashCounter()
+	m := s.Store
 	s.mark(claim("a"), 1)
 	s.mark(claim("a"), 2)
 	if s.h.OneWriter || s.h.MySQL {

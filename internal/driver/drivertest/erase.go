@@ -25,7 +25,7 @@ func (s *storeSuite[Tx]) erase(r driver.EraseRequest) (all driver.Erased) {
 		r.Limit = 100
 	}
 	for {
-		done, err := s.eraser().Erase(s.ctx, r)
+		done, err := s.Store.Erase(s.ctx, r)
 		if err != nil {
 			s.Fatalf("Erase: %v", err)
 		}
@@ -54,7 +54,6 @@ func (s *storeSuite[Tx]) parkedAs(c driver.Claim) {
 // Erase deletes the data of a key and keeps the key. A redelivery is a duplicate without a result,
 // and a parked message does not run.
 func eraseKey[Tx any](s *storeSuite[Tx]) {
-	s.eraser()
 	long := strings.Repeat("k", 600)
 	for _, key := range []string{"K1", long} {
 		s.handle(claim(key), []byte(`{"name":"Jo"}`))
@@ -94,7 +93,6 @@ func eraseKey[Tx any](s *storeSuite[Tx]) {
 
 // With Keys, Erase deletes the key too, so its message is new again.
 func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
-	s.eraser()
 	s.handle(claim("K1"), []byte(`1`))
 	other := claim("K1")
 	other.Consumer = "another consumer"
@@ -118,7 +116,6 @@ func eraseKeyItself[Tx any](s *storeSuite[Tx]) {
 
 // Erase deletes all data of a tenant in steps, and nothing of other tenants.
 func eraseTenant[Tx any](s *storeSuite[Tx]) {
-	s.eraser()
 	for _, tenant := range []string{"acme", "zeta"} {
 		for i := range 5 {
 			c := claim(fmt.Sprint("K", i))
@@ -151,9 +148,7 @@ func eraseTenant[Tx any](s *storeSuite[Tx]) {
 
 // Erase deletes the outbox messages that a key caused or that a tenant has, and no others.
 func eraseOutbox[Tx any](s *storeSuite[Tx]) {
-	s.eraser()
-	optional[driver.OutboxAdmin](s)
-	store := optional[driver.OutboxStore[Tx]](s)
+	store := s.Store
 	long := strings.Repeat("k", 600)
 	var rows []driver.OutboxRecord
 	for _, cause := range []driver.Key{
@@ -180,7 +175,7 @@ func eraseOutbox[Tx any](s *storeSuite[Tx]) {
 
 // A request without a key or tenant, or without a limit, is an error and erases nothing.
 func eraseNothing[Tx any](s *storeSuite[Tx]) {
-	e := s.eraser()
+	e := s.Store
 	s.handle(claim("K1"), []byte(`1`))
 	for _, r := range []driver.EraseRequest{{Limit: 1}, {Consumer: "billing", Limit: 1}, {MessageKey: "K1"}, {MessageKey: "K1", Limit: -1}} {
 		if done, err := e.Erase(s.ctx, r); err == nil || done != (driver.Erased{}) {

@@ -10,10 +10,6 @@ import (
 
 func (s *storeSuite[Tx]) needEventTimes() {
 	s.Helper()
-	s.purger()
-	if !s.h.EventTimes {
-		s.Skip("the store has no rules about event times (StoreHarness.EventTimes)")
-	}
 }
 
 // dated is the claim of a message of orders whose event time is d from now.

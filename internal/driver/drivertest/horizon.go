@@ -57,7 +57,6 @@ func (s *storeSuite[Tx]) wantBehind(c driver.Claim, want bool) {
 // A consumer that has purged nothing rejects no message, whatever its age, order or
 // source.
 func nothingRefused[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	kept := from("orders", 100)
 	kept.Retention = time.Hour
 	s.handled(kept)
@@ -75,7 +74,6 @@ func nothingRefused[Tx any](s *storeSuite[Tx]) {
 // of its partition whose position is not higher or whose event time is not later. A message
 // that is both higher and later is not.
 func behindHorizon[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	s.handled(from("orders", 9), from("orders", 10), from("payments", 40), from("", 5))
 	if n := s.purge(); n != 4 {
 		s.Errorf("%d rows were deleted, want 4", n)
@@ -126,7 +124,6 @@ func behindHorizon[Tx any](s *storeSuite[Tx]) {
 // published there is behind the horizon, and a later event is not. A partition seen before the
 // purge uses only its own horizon.
 func newPartition[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	known := from("payments", 1)
 	known.Retention = time.Hour
 	s.handled(from("orders", 100), known)
@@ -151,7 +148,6 @@ func newPartition[Tx any](s *storeSuite[Tx]) {
 // The partitions of a consumer that was never purged start with an empty horizon, whatever other
 // consumers have purged.
 func newConsumer[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	s.handled(from("orders", 100))
 	s.purge()
 	c := from("orders", 1)
@@ -165,7 +161,6 @@ func newConsumer[Tx any](s *storeSuite[Tx]) {
 // An expired row that still exists is its own horizon. The same message is behind, and a later event
 // with its key is new.
 func ownHorizon[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	s.handled(from("orders", 10))
 	s.pause(20 * time.Millisecond)
 	same := func(source string, position int64) driver.Claim {
@@ -192,7 +187,6 @@ func ownHorizon[Tx any](s *storeSuite[Tx]) {
 // If Commit releases the claim of an expired key (rejected, failed or parked), every column of the
 // expired row is restored. Otherwise its message would count as new.
 func expiredSurvives[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	old := from("orders", 10)
 	old.MessageID = "old"
 	old.Worker = "w"
@@ -253,7 +247,6 @@ func sameRecord(a, b inbox.Record) bool {
 // If a message of another partition claims an expired key, the old partition's horizon records the
 // replaced row.
 func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	old := from("orders", 10)
 	old.EventTime = time.Time{}
 	for _, batch := range []bool{false, true} {
@@ -278,10 +271,6 @@ func expiredElsewhere[Tx any](s *storeSuite[Tx]) {
 
 // A message from the parked table is known not to have run, so it is never behind.
 func parkedBypass[Tx any](s *storeSuite[Tx]) {
-	s.purger()
-	if !s.h.Parking {
-		s.Skip("the store does not park (StoreHarness.Parking)")
-	}
 	s.handled(from("orders", 10))
 	s.purge()
 	c := from("orders", 9)
@@ -289,7 +278,7 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 	p.Key = c.Key
 	p.Fingerprint = c.Fingerprint
 	s.parkAll(p)
-	leased, err := s.parker().Lease(s.ctx, driver.LeaseRequest{Consumer: "billing", Limit: 1, For: time.Minute})
+	leased, err := s.Store.Lease(s.ctx, driver.LeaseRequest{Consumer: "billing", Limit: 1, For: time.Minute})
 	if err != nil || len(leased.Rows) != 1 {
 		s.Fatalf("Lease: %d rows, %v", len(leased.Rows), err)
 	}
@@ -305,7 +294,6 @@ func parkedBypass[Tx any](s *storeSuite[Tx]) {
 
 // Store.Claim reports Behind too. It registers a new partition if the caller's transaction commits.
 func behindInOwn[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	message := func(source string, position int64) *broker.Message {
 		return &broker.Message{Source: source, Position: broker.At(position), Time: eventTime(position)}
 	}

@@ -18,7 +18,7 @@ func instanceRules[Tx any]() []storeRule[Tx] {
 
 func (s *storeSuite[Tx]) wantInstances(consumer string, ids ...string) []driver.Instance {
 	s.Helper()
-	all, err := optional[driver.InstanceRecorder](s).Instances(s.ctx, consumer)
+	all, err := s.Store.Instances(s.ctx, consumer)
 	if err != nil || !slices.EqualFunc(all, ids, func(i driver.Instance, id string) bool { return i.ID == id }) {
 		s.Fatalf("Instances(%q): %+v, %v; want %q", consumer, all, err, ids)
 	}
@@ -28,7 +28,7 @@ func (s *storeSuite[Tx]) wantInstances(consumer string, ids ...string) []driver.
 func instancesStored[Tx any](s *storeSuite[Tx]) {
 	save := func(sweep bool, instances ...driver.Instance) {
 		s.Helper()
-		if err := optional[driver.InstanceRecorder](s).SaveInstances(s.ctx, instances, sweep); err != nil {
+		if err := s.Store.SaveInstances(s.ctx, instances, sweep); err != nil {
 			s.Fatalf("SaveInstances: %v", err)
 		}
 	}
@@ -63,15 +63,11 @@ func instancesStored[Tx any](s *storeSuite[Tx]) {
 
 func skipsStored[Tx any](s *storeSuite[Tx]) {
 	b := s.begin(claims("a", "b", "c", "d")...)
-	recorder, ok := b.(driver.SkipRecorder)
-	if !ok {
-		s.Skip("the batch is no driver.SkipRecorder")
-	}
 	for i, reason := range []string{"test order", "", "test order", "a \x00 and a \xff"} {
 		s.want(b, i, inbox.FirstAttempt)
 		s.work(b, i, "k", nil)
 		if reason != "" {
-			recorder.Skipped(i, reason)
+			b.Skipped(i, reason)
 		}
 	}
 	s.commit(b)

@@ -60,7 +60,6 @@ func (s *storeSuite[Tx]) wantLane(o driver.BeginOptions, lane string, held bool)
 // are not held. Once it is parked as waiting, its duplicates attach to it. The lane is free
 // when its last parked message is gone.
 func laneHeld[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	other := retry("k1", "l2", 0)
 	other.Consumer = "shipping"
 	s.parkAll(retry("k1", "l1", time.Hour), other, retry("none", "", 0))
@@ -110,7 +109,6 @@ func laneHeld[Tx any](s *storeSuite[Tx]) {
 // A lane is Full when its waiting messages or their bodies reach the limit. Earlier entries of the
 // batch count. Zero means no limit.
 func laneFull[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	s.parkAll(retry("head", "l1", time.Hour), dead("dead", "l1"))
 	o := keepingOrder()
 	full := func(rows int, bytes int64) bool {
@@ -156,7 +154,6 @@ func laneFull[Tx any](s *storeSuite[Tx]) {
 // A dead letter holds its lane only with BlockedByDead, a discarded message
 // never.
 func laneAndDead[Tx any](s *storeSuite[Tx]) {
-	s.parkedAdmin()
 	s.parkAll(dead("k1", "l1"), dead("k2", "l2"), dead("none", ""))
 	blocked := keepingOrder()
 	blocked.Order.BlockedByDead = true
@@ -227,7 +224,6 @@ func laneOfLeased[Tx any](s *storeSuite[Tx]) {
 // A lane's rows are leased in the order of their ids, skipping dead and discarded ones. No row is
 // leased behind one that is leased or not yet due. Rows without a lane are independent.
 func laneInOrder[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	s.parkAll(
 		dead("a0", "a"), retry("a1", "a", 0), waits("a2", "a"), waits("a3", "a"), retry("a4", "a", time.Hour), waits("a5", "a"),
 		retry("b1", "b", time.Hour), waits("b2", "b"),
@@ -262,7 +258,7 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 	s.release(rows[1])
 	s.lease()
 	// With a limit, the first rows of the lane are leased.
-	if n, err := s.parkedAdmin().RetryParked(s.ctx, []int64{rows[0].ID, s.row("a4").ID}); err != nil || n != 2 {
+	if n, err := s.Store.RetryParked(s.ctx, []int64{rows[0].ID, s.row("a4").ID}); err != nil || n != 2 {
 		s.Fatalf("RetryParked: %d, %v", n, err)
 	}
 	r = request()
@@ -275,7 +271,6 @@ func laneInOrder[Tx any](s *storeSuite[Tx]) {
 
 // With BlockedByDead, no row behind a dead letter is leased until an operator retries or discards it.
 func laneBlockedByDead[Tx any](s *storeSuite[Tx]) {
-	s.parkedAdmin()
 	s.parkAll(dead("a1", "a"), waits("a2", "a"), dead("b1", "b"), waits("b2", "b"), dead("n1", ""))
 	r := request()
 	r.Order.BlockedByDead = true

@@ -35,7 +35,7 @@ const expireLeases = "update inbox set lease_until = null"
 
 func (s *storeSuite[Tx]) acquire(c driver.Claim) driver.LeasedClaim {
 	s.Helper()
-	l, e, err := s.leaser().Acquire(s.ctx, c, options(), aLease)
+	l, e, err := s.Store.Acquire(s.ctx, c, options(), aLease)
 	if err != nil {
 		s.Fatalf("Acquire: %v", err)
 	}
@@ -48,7 +48,7 @@ func (s *storeSuite[Tx]) acquire(c driver.Claim) driver.LeasedClaim {
 // wantAcquire checks the outcome of an Acquire that gets no lease.
 func (s *storeSuite[Tx]) wantAcquire(c driver.Claim, want inbox.Outcome) {
 	s.Helper()
-	_, e, err := s.leaser().Acquire(s.ctx, c, options(), aLease)
+	_, e, err := s.Store.Acquire(s.ctx, c, options(), aLease)
 	if err != nil || e.Outcome != want {
 		s.Errorf("Acquire: outcome %q, %v, want %q", e.Outcome, err, want)
 	}
@@ -60,7 +60,7 @@ func resumeOptions() driver.ResumeOptions {
 
 func (s *storeSuite[Tx]) resume(l driver.LeasedClaim, o driver.ResumeOptions) driver.Batch[Tx] {
 	s.Helper()
-	b, err := s.leaser().Resume(s.ctx, l, o)
+	b, err := s.Store.Resume(s.ctx, l, o)
 	if err != nil {
 		s.Fatalf("Resume: %v", err)
 	}
@@ -109,7 +109,7 @@ func (s *storeSuite[Tx]) wantNoBegin(left time.Duration, keys ...string) {
 // wantLost checks that every use of a lease returns ErrLeaseLost.
 func (s *storeSuite[Tx]) wantLost(l driver.LeasedClaim) {
 	s.Helper()
-	leaser := s.leaser()
+	leaser := s.Store
 	if b, err := leaser.Resume(s.ctx, l, resumeOptions()); !errors.Is(err, inbox.ErrLeaseLost) {
 		s.Errorf("Resume of a lost lease: %v, want ErrLeaseLost", err)
 		if err == nil {
@@ -142,7 +142,7 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 		s.wantNoBegin(left, "k1")
 		s.wantNoBegin(left, "a", "k1", "z")
 		other := conflicting("k1")
-		_, _, err := s.leaser().Acquire(s.ctx, other, options(), aLease)
+		_, _, err := s.Store.Acquire(s.ctx, other, options(), aLease)
 		s.wantLeasedError("Acquire", err, left)
 		own := s.Own(s.ctx, func(tx Tx) error {
 			_, err := s.Store.Claim(s.ctx, tx, "billing", "k1")
@@ -151,7 +151,7 @@ func leaseClaim[Tx any](s *storeSuite[Tx]) {
 		s.wantLeasedError("Claim", own, left)
 	}
 	claimAll(aLease)
-	if err := s.leaser().Extend(s.ctx, l, 2*aLease); err != nil {
+	if err := s.Store.Extend(s.ctx, l, 2*aLease); err != nil {
 		s.Errorf("Extend: %v", err)
 	}
 	claimAll(2 * aLease)
@@ -214,7 +214,7 @@ func takeLeaseOver[Tx any](s *storeSuite[Tx]) {
 func lateLease[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
 	s.outside(expireLeases)
-	if err := s.leaser().Extend(s.ctx, l, aLease); err != nil {
+	if err := s.Store.Extend(s.ctx, l, aLease); err != nil {
 		s.Errorf("Extend: %v", err)
 	}
 	s.outside(expireLeases)
@@ -248,7 +248,7 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 	s.start(b, 0, insertEffect("k1"))
 	o := options()
 	o.LockTimeout = 50 * time.Millisecond
-	if _, _, err := s.leaser().Acquire(s.ctx, claim("k1"), o, aLease); !errors.Is(err, inbox.ErrInFlight) {
+	if _, _, err := s.Store.Acquire(s.ctx, claim("k1"), o, aLease); !errors.Is(err, inbox.ErrInFlight) {
 		s.Errorf("Acquire beside the transaction: %v, want ErrInFlight", err)
 	}
 	type answer struct {
@@ -256,7 +256,7 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 		err error
 	}
 	late := async(func() answer {
-		_, e, err := s.leaser().Acquire(s.ctx, claim("k1"), options(), aLease)
+		_, e, err := s.Store.Acquire(s.ctx, claim("k1"), options(), aLease)
 		return answer{e, err}
 	})
 	s.awaitBlocked(1)
@@ -274,7 +274,7 @@ func transactionHoldsLease[Tx any](s *storeSuite[Tx]) {
 // and the next Acquire takes it over at once.
 func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	l := s.acquire(claim("k1"))
-	if err := s.leaser().GiveUp(s.ctx, l); err != nil {
+	if err := s.Store.GiveUp(s.ctx, l); err != nil {
 		s.Fatalf("GiveUp: %v", err)
 	}
 	s.wantRow(l.Key, false)
@@ -282,7 +282,7 @@ func giveLeaseUp[Tx any](s *storeSuite[Tx]) {
 	other := conflicting("k1")
 	l = s.acquire(other)
 	s.doStep(l, driver.Step{Name: "reserve", Status: driver.StepDone, Attempts: 1})
-	if err := s.leaser().GiveUp(s.ctx, l); err != nil {
+	if err := s.Store.GiveUp(s.ctx, l); err != nil {
 		s.Fatalf("GiveUp with steps: %v", err)
 	}
 	s.wantLost(l)
@@ -316,7 +316,7 @@ func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 		s.wantAcquire(claim("k2"), inbox.Dead)
 		s.wantSteps(l.Key, x)
 	}
-	again, e, err := s.leaser().Acquire(s.ctx, claim("k2"), ignoringParked(), aLease)
+	again, e, err := s.Store.Acquire(s.ctx, claim("k2"), ignoringParked(), aLease)
 	if err != nil || !e.Claimed() || again.Attempt < 2 {
 		s.Fatalf("Acquire of the parked message: outcome %q, attempt %d, %v", e.Outcome, again.Attempt, err)
 	}
@@ -328,13 +328,12 @@ func parkUnderLease[Tx any](s *storeSuite[Tx]) {
 // Acquire reports parked messages as Begin does. With IgnoreParked it leases their keys, and finishing
 // the key deletes the parked row.
 func leaseParked[Tx any](s *storeSuite[Tx]) {
-	s.leaser()
 	b := s.begin(claim("k1"))
 	s.park(b, 0, parked(claim("k1")))
 	s.commit(b)
 	s.wantAcquire(claim("k1"), inbox.Dead)
 	s.wantRow(claim("k1").Key, false)
-	l, e, err := s.leaser().Acquire(s.ctx, claim("k1"), ignoringParked(), aLease)
+	l, e, err := s.Store.Acquire(s.ctx, claim("k1"), ignoringParked(), aLease)
 	if err != nil || !e.Claimed() {
 		s.Fatalf("Acquire: outcome %q, %v", e.Outcome, err)
 	}
@@ -346,7 +345,6 @@ func leaseParked[Tx any](s *storeSuite[Tx]) {
 
 // An expired key is leased like a new one. A lease keeps its key beyond the retention.
 func leaseExpired[Tx any](s *storeSuite[Tx]) {
-	s.leaser()
 	c := claim("k1")
 	c.Retention = time.Millisecond
 	s.handle(c, []byte("old"))
@@ -372,7 +370,7 @@ func raceForLease[Tx any](s *storeSuite[Tx]) {
 	answers := make([]<-chan error, racers)
 	for i := range answers {
 		answers[i] = async(func() error {
-			_, e, err := s.leaser().Acquire(s.ctx, claim("k1"), options(), aLease)
+			_, e, err := s.Store.Acquire(s.ctx, claim("k1"), options(), aLease)
 			if err == nil && !e.Claimed() {
 				err = fmt.Errorf("outcome %q", e.Outcome)
 			}
@@ -398,7 +396,6 @@ func raceForLease[Tx any](s *storeSuite[Tx]) {
 // A handler that ends the transaction under a lease never counts as a success, and its key is not
 // done.
 func endsUnderLease[Tx any](s *storeSuite[Tx]) {
-	s.leaser()
 	for n, e := range s.Endings {
 		key := fmt.Sprint("k", n)
 		l := s.acquire(claim(key))

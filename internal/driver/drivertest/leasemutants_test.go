@@ -43,7 +43,7 @@ func (m *mutantStore) Acquire(ctx context.Context, c driver.Claim, o driver.Begi
 	if m.lease.claim != nil {
 		m.lease.claim(&o, &d)
 	}
-	l, e, err := m.Leaser.Acquire(ctx, c, o, d)
+	l, e, err := m.store.Acquire(ctx, c, o, d)
 	return l, e, errors.Join(err, m.run(ctx, m.lease.acquired))
 }
 
@@ -53,7 +53,7 @@ func (m *mutantStore) Resume(ctx context.Context, l driver.LeasedClaim, o driver
 			return nil, err
 		}
 	}
-	b, err := m.Leaser.Resume(ctx, l, o)
+	b, err := m.store.Resume(ctx, l, o)
 	if err != nil {
 		return nil, err
 	}
@@ -68,21 +68,21 @@ func (m *mutantStore) Extend(ctx context.Context, l driver.LeasedClaim, d time.D
 			return err
 		}
 	}
-	return m.Leaser.Extend(ctx, l, d)
+	return m.store.Extend(ctx, l, d)
 }
 
 func (m *mutantStore) GiveUp(ctx context.Context, l driver.LeasedClaim) error {
 	if m.lease.keeps {
 		return nil
 	}
-	return m.Leaser.GiveUp(ctx, l)
+	return m.store.GiveUp(ctx, l)
 }
 
 func (m *mutantStore) Steps(ctx context.Context, k inbox.Key) ([]driver.Step, error) {
 	if m.lease.silent {
 		return nil, nil
 	}
-	return m.Leaser.Steps(ctx, k)
+	return m.store.Steps(ctx, k)
 }
 
 // leaseMutants are stores whose leases and steps are not what they say.

@@ -68,14 +68,6 @@ type (
 // mutantStore is a right store with one thing made wrong.
 type mutantStore struct {
 	store
-	driver.Inspector
-	driver.Parker
-	driver.ParkedAdmin
-	driver.Copier
-	driver.Purger
-	driver.Eraser
-	driver.Leaser[pgx.Tx]
-	driver.ReplayRecorder
 	replays replayMutant
 	lease   leaseMutant
 	purge   purgeMutant
@@ -88,13 +80,6 @@ type mutantStore struct {
 	check   func(err error) error
 	reg     func(err error) error
 	class   func(c driver.Class) driver.Class
-}
-
-// use makes s the right store that m is made of.
-func (m *mutantStore) use(s store) {
-	m.store, m.Inspector, m.Parker, m.ParkedAdmin, m.Copier = s, s.(driver.Inspector), s.(driver.Parker), s.(driver.ParkedAdmin), s.(driver.Copier)
-	m.Purger, m.Eraser, m.Leaser = s.(driver.Purger), s.(driver.Eraser), s.(driver.Leaser[pgx.Tx])
-	m.ReplayRecorder = s.(driver.ReplayRecorder)
 }
 
 func (m *mutantStore) Begin(ctx context.Context, cs []driver.Claim, o driver.BeginOptions) (batch, error) {
@@ -425,13 +410,13 @@ func TestRunStoreNoticesMutants(t *testing.T) {
 				h.Open = func(_ testing.TB, isolation string) *drivertest.StoreFixture[pgx.Tx] {
 					f := right(t, isolation) // A failure here is not the rule's.
 					wrong := m.store
-					wrong.use(f.Store)
+					wrong.store = f.Store
 					wrong.purge.outside = f.Outside
 					f.Store = &wrong
 					cut := f.CutCommit
 					f.CutCommit = func(tb testing.TB, reached bool) inbox.Store[pgx.Tx] {
 						wrong := m.store
-						wrong.use(cut(tb, reached))
+						wrong.store = cut(tb, reached)
 						return &wrong
 					}
 					return f

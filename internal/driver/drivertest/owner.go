@@ -8,7 +8,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 func ownerRules[Tx any]() []storeRule[Tx] {
@@ -200,10 +199,7 @@ func lookupAndFind[Tx any](s *storeSuite[Tx]) {
 		}
 	}
 	s.handle(claim("k2"), nil)
-	in, ok := abilities.Find[driver.Inspector](s.Store)
-	if !ok {
-		return
-	}
+	in := s.Store
 	rows, err := in.Find(s.ctx, "k1")
 	if err != nil {
 		s.Fatal(err)

@@ -101,7 +101,7 @@ func parkUnderClaim[Tx any](s *storeSuite[Tx]) {
 // A parked row has everything that the message needs to run again. A message without a key is parked
 // without a claim (i < 0). An existing row stays unchanged.
 func parkKeepsEverything[Tx any](s *storeSuite[Tx]) {
-	in := optional[driver.Inspector](s)
+	in := s.Store
 	full := driver.Parked{
 		Key:         inbox.Key{Tenant: "t", Consumer: "billing", MessageKey: "full"},
 		Fingerprint: []byte{0, 1, 0xff},
@@ -248,7 +248,7 @@ func duplicateWhileParking[Tx any](s *storeSuite[Tx]) {
 
 // ListParked filters and pages, and returns no bodies.
 func listParked[Tx any](s *storeSuite[Tx]) {
-	in := optional[driver.Inspector](s)
+	in := s.Store
 	b := s.begin()
 	for i := range 6 {
 		p := parked(claim(fmt.Sprint("k", i)))

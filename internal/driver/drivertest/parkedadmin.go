@@ -32,14 +32,14 @@ func (s *storeSuite[Tx]) ids(keys ...string) []int64 {
 // retryNow retries the parked message of key as an operator would.
 func (s *storeSuite[Tx]) retryNow(key string) {
 	s.Helper()
-	if n, err := s.parkedAdmin().RetryParked(s.ctx, s.ids(key)); err != nil || n != 1 {
+	if n, err := s.Store.RetryParked(s.ctx, s.ids(key)); err != nil || n != 1 {
 		s.Fatalf("RetryParked of %s: %d, %v; want 1", key, n, err)
 	}
 }
 
 func (s *storeSuite[Tx]) discard(key, note string) {
 	s.Helper()
-	if n, err := s.parkedAdmin().DiscardParked(s.ctx, s.ids(key), note); err != nil || n != 1 {
+	if n, err := s.Store.DiscardParked(s.ctx, s.ids(key), note); err != nil || n != 1 {
 		s.Fatalf("DiscardParked of %s: %d, %v; want 1", key, n, err)
 	}
 }
@@ -47,7 +47,7 @@ func (s *storeSuite[Tx]) discard(key, note string) {
 // RetryParked makes dead and delayed messages due now, and resets their attempts. It skips rows that
 // are gone, waiting, discarded or leased.
 func retryParked[Tx any](s *storeSuite[Tx]) {
-	u := s.parkedAdmin()
+	u := s.Store
 	s.parkAll(dead("dead", "l1"), retry("later", "", time.Hour), waits("waits", "l1"), dead("given up", ""), retry("leased", "", 0), dead("untouched", ""))
 	s.discard("given up", "")
 	leased := s.leaseWith(request()).Rows
@@ -88,7 +88,7 @@ func retryParked[Tx any](s *storeSuite[Tx]) {
 // DiscardParked deletes the body, the headers, the broker's key, and the lane, which contains that
 // key. It stores the note, and a redelivery is Dead. It skips rows that are gone, discarded or leased.
 func discardParked[Tx any](s *storeSuite[Tx]) {
-	u := s.parkedAdmin()
+	u := s.Store
 	s.parkAll(dead("dead", ""), retry("later", "", time.Hour), waits("waits", "l1"), retry("leased", "", 0), dead("untouched", ""))
 	rows := s.wantLeased(s.leaseWith(request()).Rows, "leased", "waits")
 	s.release(rows[1])
@@ -133,7 +133,7 @@ func discardParked[Tx any](s *storeSuite[Tx]) {
 
 // GroupParked counts the messages with the same failure, the largest group first.
 func groupParked[Tx any](s *storeSuite[Tx]) {
-	u := s.parkedAdmin()
+	u := s.Store
 	var all []driver.Parked
 	add := func(n int, failure, text string, change func(p *driver.Parked)) {
 		for range n {
@@ -188,8 +188,7 @@ func groupParked[Tx any](s *storeSuite[Tx]) {
 // ListParked filters by failure, by part of the error's text, by lane and by the time of parking. A
 // dead letter has the time of its death.
 func filterParked[Tx any](s *storeSuite[Tx]) {
-	in := s.inspector()
-	s.parkedAdmin()
+	in := s.Store
 	texts := []string{"connect: refused", "100% of %s_x", "a\\b 'quoted'", "Connect: REFUSED"}
 	for i, text := range texts {
 		p := dead(fmt.Sprint("k", i), "")
@@ -243,7 +242,7 @@ func filterParked[Tx any](s *storeSuite[Tx]) {
 // PurgeDead deletes up to limit dead and discarded messages above an age, the oldest first. It keeps
 // dead letters that block their lane.
 func purgeDead[Tx any](s *storeSuite[Tx]) {
-	p := s.parker()
+	p := s.Store
 	purge := func(age time.Duration, blocked bool, limit, want int) {
 		s.Helper()
 		s.pause(5 * time.Millisecond)
@@ -262,7 +261,7 @@ func purgeDead[Tx any](s *storeSuite[Tx]) {
 	purge(time.Hour, false, 10, 0)
 	s.wantParked(7)
 	purge(time.Millisecond, false, 1, 1)
-	if rows, err := s.inspector().ListParked(s.ctx, driver.ParkedFilter{MessageKey: "n1"}); err != nil || len(rows) != 0 {
+	if rows, err := s.Store.ListParked(s.ctx, driver.ParkedFilter{MessageKey: "n1"}); err != nil || len(rows) != 0 {
 		s.Errorf("the oldest was not purged first: %d rows, %v", len(rows), err)
 	}
 	purge(time.Millisecond, true, 10, 2) // n2, and a2, which was discarded.

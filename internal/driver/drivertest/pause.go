@@ -18,11 +18,9 @@ func pauseRules[Tx any]() []storeRule[Tx] {
 	}
 }
 
-func (s *storeSuite[Tx]) pauser() driver.Pauser { return optional[driver.Pauser](s) }
-
 func (s *storeSuite[Tx]) savePause(p driver.Pause, length time.Duration) driver.Pause {
 	s.Helper()
-	saved, err := s.pauser().SavePause(s.ctx, p, length)
+	saved, err := s.Store.SavePause(s.ctx, p, length)
 	if err != nil {
 		s.Fatalf("SavePause: %v", err)
 	}
@@ -36,7 +34,7 @@ func (s *storeSuite[Tx]) savePause(p driver.Pause, length time.Duration) driver.
 
 func (s *storeSuite[Tx]) wantPauses(ofWorkers bool, want ...driver.Pause) {
 	s.Helper()
-	got, err := s.pauser().Pauses(s.ctx, ofWorkers)
+	got, err := s.Store.Pauses(s.ctx, ofWorkers)
 	same := func(a, b driver.Pause) bool {
 		times := a.Since.Equal(b.Since) && a.Until.Equal(b.Until)
 		a.Since = b.Since
@@ -50,7 +48,7 @@ func (s *storeSuite[Tx]) wantPauses(ofWorkers bool, want ...driver.Pause) {
 
 func (s *storeSuite[Tx]) endPause(p driver.Pause, want bool) {
 	s.Helper()
-	if got, err := s.pauser().EndPause(s.ctx, p); err != nil || got != want {
+	if got, err := s.Store.EndPause(s.ctx, p); err != nil || got != want {
 		s.Errorf("EndPause(%+v): %v, %v; want %v", p, got, err, want)
 	}
 }
@@ -87,7 +85,7 @@ func pausesEnd[Tx any](s *storeSuite[Tx]) {
 	s.savePause(driver.Pause{Consumer: "billing", Worker: "w1", Reason: driver.PauseDependency}, time.Nanosecond)
 	first := s.savePause(driver.Pause{Consumer: "billing", Reason: driver.PauseOperator}, time.Millisecond)
 	for {
-		all, err := s.pauser().Pauses(s.ctx, true)
+		all, err := s.Store.Pauses(s.ctx, true)
 		if err != nil {
 			s.Fatalf("Pauses, while waiting for them to end: %v", err)
 		}
@@ -104,7 +102,7 @@ func pausesEnd[Tx any](s *storeSuite[Tx]) {
 
 // Processes report at the same time, and each report deletes those that have ended.
 func pausesRace[Tx any](s *storeSuite[Tx]) {
-	pauser := s.pauser()
+	pauser := s.Store
 	workers := []string{"", "", "w1", "w2"}
 	errs := make([]error, len(workers))
 	var all sync.WaitGroup

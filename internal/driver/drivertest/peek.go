@@ -23,7 +23,7 @@ func peekRules[Tx any]() []storeRule[Tx] {
 
 func (s *storeSuite[Tx]) peek(cs ...driver.Claim) []inbox.Entry {
 	s.Helper()
-	entries, err := s.peeker().Peek(s.ctx, cs)
+	entries, err := s.Store.Peek(s.ctx, cs)
 	if err != nil {
 		s.Fatalf("Peek: %v", err)
 	}
@@ -70,7 +70,6 @@ func (s *storeSuite[Tx]) wantPeeked(cs []driver.Claim, outcomes []inbox.Outcome)
 // fingerprint, expired, leased, parked or dead. That holds for all tenants and consumers, for long
 // keys, and for a key that is given twice.
 func peekPredicts[Tx any](s *storeSuite[Tx]) {
-	s.peeker()
 	done := claim("done")
 	expired := claim("expired")
 	expired.Retention = time.Millisecond
@@ -105,21 +104,19 @@ func peekPredicts[Tx any](s *storeSuite[Tx]) {
 		inbox.FirstAttempt, inbox.Replay, inbox.Conflict, inbox.Replay, inbox.FirstAttempt, inbox.Replay, inbox.Conflict,
 		inbox.Replay, inbox.FirstAttempt, inbox.Replay, inbox.FirstAttempt, inbox.Replay, inbox.InFlight, inbox.FirstAttempt, inbox.Replay, inbox.FirstAttempt,
 	}
-	if s.h.Parking {
-		s.parkAll(dead("dead", ""), retry("retry", "", time.Hour), waits("waits", "lane"), dead("dead and done", ""), dead("dead and conflict", ""))
-		s.outside("update inbox_parked set state = 'discarded' where message_key = 'dead and conflict'")
-		again := claim("dead and done")
-		conflict := claim("dead and conflict")
-		conflict.Fingerprint = []byte("of the row")
-		// Store.Claim handles the key and leaves its parked row.
-		s.own(func(tx Tx) error {
-			return s.ownOutcome(tx, again.MessageKey, inbox.FirstAttempt, inbox.WithFingerprint([]byte("fp")))
-		})
-		s.handled(conflict)
-		another := conflicting("dead")
-		cs = append(cs, claim("dead"), claim("retry"), claim("waits"), another, again, claim("dead and conflict"))
-		outcomes = append(outcomes, inbox.Dead, inbox.WasParked, inbox.WasParked, inbox.FirstAttempt, inbox.Replay, inbox.Dead)
-	}
+	s.parkAll(dead("dead", ""), retry("retry", "", time.Hour), waits("waits", "lane"), dead("dead and done", ""), dead("dead and conflict", ""))
+	s.outside("update inbox_parked set state = 'discarded' where message_key = 'dead and conflict'")
+	again := claim("dead and done")
+	conflict := claim("dead and conflict")
+	conflict.Fingerprint = []byte("of the row")
+	// Store.Claim handles the key and leaves its parked row.
+	s.own(func(tx Tx) error {
+		return s.ownOutcome(tx, again.MessageKey, inbox.FirstAttempt, inbox.WithFingerprint([]byte("fp")))
+	})
+	s.handled(conflict)
+	another := conflicting("dead")
+	cs = append(cs, claim("dead"), claim("retry"), claim("waits"), another, again, claim("dead and conflict"))
+	outcomes = append(outcomes, inbox.Dead, inbox.WasParked, inbox.WasParked, inbox.FirstAttempt, inbox.Replay, inbox.Dead)
 	s.wantPeeked(cs, outcomes)
 	if entries := s.peek(); len(entries) != 0 {
 		s.Errorf("Peek of nothing has %d entries", len(entries))
@@ -130,8 +127,6 @@ func peekPredicts[Tx any](s *storeSuite[Tx]) {
 // or from the consumer's horizon for an unknown partition. Peek does not record that
 // partition.
 func peekBehind[Tx any](s *storeSuite[Tx]) {
-	s.peeker()
-	s.purger()
 	lagging := from("payments", 1)
 	lagging.Retention = time.Hour
 	s.handled(lagging, from("orders", 10))
@@ -164,12 +159,9 @@ func peekBehind[Tx any](s *storeSuite[Tx]) {
 
 // Peek changes nothing: no row, no count of duplicates, no lock.
 func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
-	s.peeker()
 	expired := from("orders", 1)
 	s.handled(claim("done"), expired)
-	if s.h.Parking {
-		s.parkAll(dead("dead", ""))
-	}
+	s.parkAll(dead("dead", ""))
 	s.pause(20 * time.Millisecond)
 	s.peek(claim("done"), claim("dead"), claim("new"), expired, from("elsewhere", 1))
 	s.wantCount(2, "select count(*) from inbox")
@@ -180,7 +172,6 @@ func peekChangesNothing[Tx any](s *storeSuite[Tx]) {
 
 // Peek waits for no lock and sees only committed rows.
 func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
-	s.peeker()
 	b := s.begin(claim("a"))
 	s.work(b, 0, "a", nil)
 	if e := s.peek(claim("a"))[0]; e.Outcome != inbox.FirstAttempt {
@@ -194,7 +185,7 @@ func peekWaitsForNobody[Tx any](s *storeSuite[Tx]) {
 
 // KeyDefinition returns a consumer's registered definition, or ErrNotFound before Register.
 func storedDefinition[Tx any](s *storeSuite[Tx]) {
-	p := s.peeker()
+	p := s.Store
 	if _, err := p.KeyDefinition(s.ctx, "billing"); !errors.Is(err, inbox.ErrNotFound) {
 		s.Errorf("before it has run: %v, want ErrNotFound", err)
 	}

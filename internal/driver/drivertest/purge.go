@@ -42,7 +42,7 @@ func from(source string, position int64) driver.Claim {
 
 func (s *storeSuite[Tx]) step(r driver.PurgeRequest) driver.PurgeStep {
 	s.Helper()
-	step, err := s.purger().Purge(s.ctx, r)
+	step, err := s.Store.Purge(s.ctx, r)
 	if err != nil {
 		s.Fatalf("Purge: %v", err)
 	}
@@ -76,7 +76,7 @@ func (s *storeSuite[Tx]) handled(cs ...driver.Claim) {
 // horizon returns the horizon of a consumer's source, or the zero value.
 func (s *storeSuite[Tx]) horizon(consumer, source string) inbox.Horizon {
 	s.Helper()
-	all, err := s.purger().Horizons(s.ctx, consumer)
+	all, err := s.Store.Horizons(s.ctx, consumer)
 	if err != nil {
 		s.Fatalf("Horizons: %v", err)
 	}
@@ -102,7 +102,6 @@ func (s *storeSuite[Tx]) wantHorizon(source string, position broker.Position, at
 // A purge deletes the expired rows of every consumer and tenant, and records them in the
 // horizons. It keeps rows that are within their window, never expire or have a live lease.
 func purgePast[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	forever := from("orders", 20)
 	within := from("orders", 21)
 	leased := from("orders", 22)
@@ -135,7 +134,7 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 	if h := s.horizon("shipping", "orders"); h.Position != broker.At(5) || time.Since(h.UpdatedAt).Abs() > time.Hour {
 		s.Errorf("horizon of another consumer: %+v", h)
 	}
-	all, err := s.purger().Horizons(s.ctx, "")
+	all, err := s.Store.Horizons(s.ctx, "")
 	if err != nil || len(all) != 5 || all[0].Consumer != "billing" || all[0].Source != "" || all[4].Source != "orders" || all[4].Consumer != "shipping" {
 		s.Errorf("Horizons of all: %+v, %v", all, err)
 	}
@@ -149,7 +148,7 @@ func purgePast[Tx any](s *storeSuite[Tx]) {
 
 // A step deletes at most Limit rows. An invalid request is an error.
 func purgeSteps[Tx any](s *storeSuite[Tx]) {
-	p := s.purger()
+	p := s.Store
 	for i := range int64(25) {
 		s.handled(from("orders", i))
 	}
@@ -185,7 +184,6 @@ func purgeSteps[Tx any](s *storeSuite[Tx]) {
 // The purge marks a row one grace period after its expiry, and deletes it one grace period after the
 // mark. So the horizon rises before the row is deleted.
 func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	c := from("orders", 7)
 	s.handled(c)
 	s.pause(20 * time.Millisecond)
@@ -217,7 +215,6 @@ func markBeforeDelete[Tx any](s *storeSuite[Tx]) {
 // The position and the event time of a horizon rise independently. They never fall, even if lower rows
 // are purged later.
 func horizonsRise[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	s.handled(from("orders", 10))
 	s.purge()
 	low := from("orders", 3)
@@ -243,7 +240,7 @@ func horizonsRise[Tx any](s *storeSuite[Tx]) {
 // Only one purger works at a time. The others get Busy until nothing is left or the first has gone. No
 // row is counted twice.
 func onePurger[Tx any](s *storeSuite[Tx]) {
-	p := s.purger()
+	p := s.Store
 	var cs []driver.Claim
 	for i := range int64(60) {
 		cs = append(cs, from("orders", i))
@@ -288,7 +285,6 @@ func onePurger[Tx any](s *storeSuite[Tx]) {
 
 // The purge skips a locked row, and deletes it later.
 func purgeLocked[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: no other transaction can hold a lock")
 	}
@@ -308,7 +304,6 @@ func purgeLocked[Tx any](s *storeSuite[Tx]) {
 
 // A row whose expiry was moved behind the marks is still recorded in the horizon before it is deleted.
 func purgeChanged[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	s.handled(from("orders", 1), from("orders", 2))
 	s.outside("create table earlier as select expires_at from inbox where message_key = 'orders/1'")
 	s.purge()
@@ -345,7 +340,7 @@ func purgeChanged[Tx any](s *storeSuite[Tx]) {
 
 // A key that expires during concurrent claims and a purge is claimed as new exactly once.
 func expiryEdge[Tx any](s *storeSuite[Tx]) {
-	p := s.purger()
+	p := s.Store
 	const claimers = 20
 	for round := range int64(3) {
 		key := fmt.Sprint("edge", round)

@@ -22,13 +22,13 @@ type purgeMutant struct {
 
 func (m *mutantStore) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeStep, error) {
 	if m.purge.step == nil {
-		return m.Purger.Purge(ctx, r)
+		return m.store.Purge(ctx, r)
 	}
 	return m.purge.step(ctx, m, r)
 }
 
 func (m *mutantStore) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon, error) {
-	all, err := m.Purger.Horizons(ctx, consumer)
+	all, err := m.store.Horizons(ctx, consumer)
 	if m.purge.horizons != nil {
 		all = m.purge.horizons(all)
 	}
@@ -40,12 +40,12 @@ func purgeMutants() map[string]mutant {
 	steps := func(change func(r *driver.PurgeRequest)) mutantStore {
 		return mutantStore{purge: purgeMutant{step: func(ctx context.Context, m *mutantStore, r driver.PurgeRequest) (driver.PurgeStep, error) {
 			change(&r)
-			return m.Purger.Purge(ctx, r)
+			return m.store.Purge(ctx, r)
 		}}}
 	}
 	also := func(sql string) mutantStore {
 		return mutantStore{purge: purgeMutant{step: func(ctx context.Context, m *mutantStore, r driver.PurgeRequest) (driver.PurgeStep, error) {
-			step, err := m.Purger.Purge(ctx, r)
+			step, err := m.store.Purge(ctx, r)
 			return step, errors.Join(err, m.purge.outside(ctx, sql))
 		}}}
 	}

@@ -19,11 +19,11 @@ func (m *mutantStore) SaveReplays(ctx context.Context, r driver.ReplayReport) er
 	if m.replays.save != nil {
 		m.replays.save(&r)
 	}
-	return m.ReplayRecorder.SaveReplays(ctx, r)
+	return m.store.SaveReplays(ctx, r)
 }
 
 func (m *mutantStore) FindReplays(ctx context.Context, row *inbox.Record) (driver.Replays, error) {
-	found, err := m.ReplayRecorder.FindReplays(ctx, row)
+	found, err := m.store.FindReplays(ctx, row)
 	if m.replays.find != nil {
 		found = m.replays.find(row, found)
 	}

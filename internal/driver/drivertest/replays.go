@@ -7,7 +7,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 func replayRules[Tx any]() []storeRule[Tx] {
@@ -39,7 +38,7 @@ func (s *storeSuite[Tx]) saveReplays(r driver.ReplayReport) {
 	if r.Consumer == "" {
 		r.Consumer = claim("").Consumer
 	}
-	if err := s.recorder().SaveReplays(s.ctx, r); err != nil {
+	if err := s.Store.SaveReplays(s.ctx, r); err != nil {
 		s.Fatalf("SaveReplays: %v", err)
 	}
 }
@@ -47,7 +46,7 @@ func (s *storeSuite[Tx]) saveReplays(r driver.ReplayReport) {
 // wantReplays checks the recorded duplicates of a claim's key.
 func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 	s.Helper()
-	got, err := s.recorder().FindReplays(s.ctx, s.lookup(c.Key))
+	got, err := s.Store.FindReplays(s.ctx, s.lookup(c.Key))
 	if err != nil {
 		s.Fatalf("FindReplays: %v", err)
 	}
@@ -62,7 +61,6 @@ func (s *storeSuite[Tx]) wantReplays(c driver.Claim, want driver.Replays) {
 
 // A duplicate has the source, position and time of the first message, even with Brief.
 func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
 	c := lasting("orders", 7)
 	s.handled(c, claim("without"))
 	o := options()
@@ -95,7 +93,6 @@ func replaysKnowFirst[Tx any](s *storeSuite[Tx]) {
 // Duplicates from another position are counted by key, and the last position is kept. A key without a
 // row is ignored.
 func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
 	k1 := lasting("orders", 1)
 	k2 := lasting("orders", 2)
 	tenant := lasting("orders", 3)
@@ -120,7 +117,6 @@ func replaysFromElsewhere[Tx any](s *storeSuite[Tx]) {
 // A reread range can grow. It counts as a duplicate of each key that was handled from it earlier. It
 // does not count for other positions, other sources or keys handled later.
 func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
 	k3 := lasting("orders", 3)
 	k5 := lasting("orders", 5)
 	k9 := lasting("orders", 9)
@@ -145,7 +141,7 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 	part.ID = 2
 	s.saveReplays(driver.ReplayReport{Rereads: []driver.Reread{part}, Keys: []driver.KeyReplays{elsewhere(k5, 2)}})
 	s.wantReplays(k3, driver.Replays{Count: 2, Source: "orders", Position: broker.At(3)})
-	got, err := s.recorder().FindReplays(s.ctx, s.lookup(k5.Key))
+	got, err := s.Store.FindReplays(s.ctx, s.lookup(k5.Key))
 	if err != nil || got.Count != 4 {
 		s.Errorf("of both kinds: %+v, %v, want 4", got, err)
 	}
@@ -153,7 +149,6 @@ func partitionsReadAgain[Tx any](s *storeSuite[Tx]) {
 
 // After duplicates that were only counted, the count of every earlier key is a lower bound.
 func replaysMissed[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
 	before := lasting("orders", 1)
 	later := lasting("orders", 2)
 	s.handled(before)
@@ -167,23 +162,18 @@ func replaysMissed[Tx any](s *storeSuite[Tx]) {
 
 // The duplicates of a key are forgotten when it expires, is purged or is erased.
 func replaysGo[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
 	short := lasting("orders", 1)
 	purged := from("orders", 2)
 	erased := lasting("orders", 3)
 	s.handled(short, purged, erased)
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{elsewhere(short, 5), elsewhere(purged, 1), elsewhere(erased, 1)}})
 	s.wantReplays(short, driver.Replays{Count: 5, Source: "copies", Position: broker.At(900)})
-	if s.h.Purging {
-		if n := s.purge(); n != 1 {
-			s.Errorf("%d rows were purged, want 1", n)
-		}
+	if n := s.purge(); n != 1 {
+		s.Errorf("%d rows were purged, want 1", n)
 	}
-	if _, ok := abilities.Find[driver.Eraser](s.Store); ok {
-		s.erase(driver.EraseRequest{MessageKey: erased.MessageKey})
-		s.wantReplays(erased, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
-		s.erase(driver.EraseRequest{MessageKey: erased.MessageKey, Keys: true})
-	}
+	s.erase(driver.EraseRequest{MessageKey: erased.MessageKey})
+	s.wantReplays(erased, driver.Replays{Count: 1, Source: "copies", Position: broker.At(900)})
+	s.erase(driver.EraseRequest{MessageKey: erased.MessageKey, Keys: true})
 	s.wantCount(1, "select count(*) from inbox_replays")
 	s.outside("update inbox set expires_at = processed_at")
 	s.pause(5 * time.Millisecond) // The database's clock may have only milliseconds.
@@ -197,8 +187,6 @@ func replaysGo[Tx any](s *storeSuite[Tx]) {
 
 // Reread ranges are kept for the consumer's retention, or forever without one.
 func rereadsGo[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
-	s.purger()
 	for id, retention := range []time.Duration{time.Millisecond, time.Hour, 0} {
 		s.saveReplays(driver.ReplayReport{Retention: retention, Rereads: []driver.Reread{{ID: int64(id), Source: "orders", HandledTo: eventTime(1), Count: 1}}})
 	}
@@ -209,8 +197,6 @@ func rereadsGo[Tx any](s *storeSuite[Tx]) {
 
 // Erase also deletes the duplicates of a key whose row is already gone.
 func replaysWithoutKey[Tx any](s *storeSuite[Tx]) {
-	s.recorder()
-	s.eraser()
 	c := lasting("orders", 1)
 	s.handled(c)
 	s.saveReplays(driver.ReplayReport{Keys: []driver.KeyReplays{elsewhere(c, 2)}})

@@ -75,7 +75,7 @@ func request() driver.LeaseRequest {
 // leaseWith calls Lease and checks what must hold for every result.
 func (s *storeSuite[Tx]) leaseWith(r driver.LeaseRequest) driver.Leased {
 	s.Helper()
-	got, err := s.parker().Lease(s.ctx, r)
+	got, err := s.Store.Lease(s.ctx, r)
 	if err != nil {
 		s.Fatalf("Lease: %v", err)
 	}
@@ -109,7 +109,7 @@ func (s *storeSuite[Tx]) leaseBriefly(keys ...string) []driver.ParkedRecord {
 
 func (s *storeSuite[Tx]) release(rows ...driver.ParkedRecord) {
 	s.Helper()
-	if err := s.parker().Release(s.ctx, leasesOf(rows)); err != nil {
+	if err := s.Store.Release(s.ctx, leasesOf(rows)); err != nil {
 		s.Fatalf("Release: %v", err)
 	}
 }
@@ -197,7 +197,7 @@ func (s *storeSuite[Tx]) wantGone(b driver.Batch[Tx], i int) {
 // row returns the complete parked row of a key of consumer billing.
 func (s *storeSuite[Tx]) row(key string) *driver.ParkedRecord {
 	s.Helper()
-	in := s.inspector()
+	in := s.Store
 	rows, err := in.ListParked(s.ctx, driver.ParkedFilter{Consumer: "billing", MessageKey: key})
 	if err != nil || len(rows) != 1 {
 		s.Fatalf("ListParked of %s: %d rows, %v; want 1", short(key), len(rows), err)
@@ -313,7 +313,7 @@ func leaseRunsOut[Tx any](s *storeSuite[Tx]) {
 func leaseReleased[Tx any](s *storeSuite[Tx]) {
 	s.parkAll(retry("k1", "", 0), waits("k2", "l1"), waits("k3", "l1"))
 	rows := s.lease("k1", "k2", "k3")
-	p := s.parker()
+	p := s.Store
 	s.release(rows[0], rows[1], rows[2])
 	b := s.beginLeased(rows...)
 	for i := range rows {

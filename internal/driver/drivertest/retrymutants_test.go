@@ -25,44 +25,44 @@ type parkingMutant struct {
 
 func (m *mutantStore) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased, error) {
 	if m.parking.lease == nil {
-		return m.Parker.Lease(ctx, r)
+		return m.store.Lease(ctx, r)
 	}
-	return m.parking.lease(ctx, m.Parker, r)
+	return m.parking.lease(ctx, m.store, r)
 }
 
 func (m *mutantStore) Release(ctx context.Context, leases []driver.Lease) error {
 	if m.parking.release == nil {
-		return m.Parker.Release(ctx, leases)
+		return m.store.Release(ctx, leases)
 	}
-	return m.parking.release(ctx, m.Parker, leases)
+	return m.parking.release(ctx, m.store, leases)
 }
 
 func (m *mutantStore) PurgeDead(ctx context.Context, consumer string, age time.Duration, blocked bool, limit int) (int, error) {
 	if m.parking.purge == nil {
-		return m.Parker.PurgeDead(ctx, consumer, age, blocked, limit)
+		return m.store.PurgeDead(ctx, consumer, age, blocked, limit)
 	}
-	return m.parking.purge(ctx, m.Parker, age, blocked, limit)
+	return m.parking.purge(ctx, m.store, age, blocked, limit)
 }
 
 func (m *mutantStore) RetryParked(ctx context.Context, ids []int64) (int, error) {
 	if m.parking.retry == nil {
-		return m.ParkedAdmin.RetryParked(ctx, ids)
+		return m.store.RetryParked(ctx, ids)
 	}
-	return m.parking.retry(ctx, m.ParkedAdmin, ids)
+	return m.parking.retry(ctx, m.store, ids)
 }
 
 func (m *mutantStore) DiscardParked(ctx context.Context, ids []int64, note string) (int, error) {
 	if m.parking.discard == nil {
-		return m.ParkedAdmin.DiscardParked(ctx, ids, note)
+		return m.store.DiscardParked(ctx, ids, note)
 	}
-	return m.parking.discard(ctx, m.ParkedAdmin, ids, note)
+	return m.parking.discard(ctx, m.store, ids, note)
 }
 
 func (m *mutantStore) GroupParked(ctx context.Context, f driver.ParkedFilter) ([]driver.ParkedGroup, error) {
 	if m.parking.list != nil {
 		m.parking.list(&f)
 	}
-	gs, err := m.ParkedAdmin.GroupParked(ctx, f)
+	gs, err := m.store.GroupParked(ctx, f)
 	if m.parking.group != nil {
 		gs = m.parking.group(gs)
 	}
@@ -73,7 +73,7 @@ func (m *mutantStore) ListParked(ctx context.Context, f driver.ParkedFilter) ([]
 	if m.parking.list != nil {
 		m.parking.list(&f)
 	}
-	return m.Inspector.ListParked(ctx, f)
+	return m.store.ListParked(ctx, f)
 }
 
 // requests makes a store that leases something else than it is asked for.

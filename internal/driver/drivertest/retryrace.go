@@ -88,7 +88,6 @@ func duplicateOfLeased[Tx any](s *storeSuite[Tx]) {
 // A duplicate and the next message of the lane arrive while a message is being parked. The
 // duplicate attaches to the row, and the next message does not overtake.
 func duplicateAndLane[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	for _, again := range []bool{false, true} {
 		lane := fmt.Sprint("lane", again)
 		k1 := lane + "1"
@@ -217,7 +216,6 @@ func leasedAndRequested[Tx any](s *storeSuite[Tx]) {
 // Lease skips a locked row and the rest of its lane without waiting, even if the row's lease has
 // expired.
 func leasedLocked[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	if s.h.OneWriter {
 		s.Skip("the database has one writer: leasing waits for any open transaction")
 	}
@@ -366,7 +364,7 @@ func (f *laneRace[Tx]) contended(err error) bool {
 // round leases rows, runs them, and returns their number. fails decides whether a message fails. It
 // may be nil.
 func (f *laneRace[Tx]) round(ctx context.Context, r driver.LeaseRequest, fails func(key string) bool) (int, error) {
-	got, err := f.s.parker().Lease(ctx, r)
+	got, err := f.s.Store.Lease(ctx, r)
 	if f.contended(err) {
 		return 0, nil
 	}
@@ -437,7 +435,7 @@ func (f *laneRace[Tx]) once(ctx context.Context, cs []driver.Claim, fails func(k
 		return err
 	}
 	f.committed(committed)
-	return f.s.parker().Release(ctx, back)
+	return f.s.Store.Release(ctx, back)
 }
 
 // live handles a message from a broker. The message succeeds, fails and is parked, or is parked to
@@ -488,7 +486,6 @@ func (f *laneRace[Tx]) liveOnce(ctx context.Context, c driver.Claim, fails func(
 // each message is handled once and each lane keeps its order.
 func parkingStorm[Tx any](s *storeSuite[Tx]) {
 	const lanes, perLane, pollerCount = 4, 20, 2
-	s.parker()
 	f := newLaneRace(s)
 	var dice sync.Mutex
 	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // A seeded order.

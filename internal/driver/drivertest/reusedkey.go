@@ -10,7 +10,6 @@ import (
 // After another event has reused an expired key, the first event is a conflict that is behind the horizon, whatever
 // the new window is. A conflict that is newer than the first event is not behind.
 func reusedKey[Tx any](s *storeSuite[Tx]) {
-	s.purger()
 	const day = 24 * 60 * 60 // positions, see eventTime
 	for _, c := range []struct {
 		source    string

@@ -39,33 +39,6 @@ type StoreHarness[Tx any] struct {
 	// DeadTx says that the Tx of a run rejects all calls after the run.
 	DeadTx bool
 
-	// Parking says that the store implements driver.Parker, driver.ParkedAdmin and driver.Inspector.
-	// For this field and the others that name an interface, false skips the interface's rules. True
-	// fails them if the store lacks it.
-	Parking bool
-
-	// Marking says that the store implements driver.CrashCounter.
-	Marking bool
-
-	// Copying says that the store implements driver.Copier, in addition to the interfaces of Parking.
-	Copying bool
-
-	// Purging says that the store implements driver.Purger.
-	Purging bool
-
-	// EventTimes says that a Purger follows the rules about event times: a key that is dated
-	// ahead is kept, and a later event runs at an old position. Without it they are skipped.
-	EventTimes bool
-
-	// Recording says that the store implements driver.ReplayRecorder.
-	Recording bool
-
-	// Peeking says that the store implements driver.Peeker.
-	Peeking bool
-
-	// Leasing says that the store implements driver.Leaser.
-	Leasing bool
-
 	// PostgreSQL says that the database is PostgreSQL and the store's user a superuser.
 	// Without it the rules about driver.BeginOptions.YieldAfter and about settings that a
 	// handler changes are skipped.

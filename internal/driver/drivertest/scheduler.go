@@ -10,7 +10,6 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/handling/abilities"
 )
 
 func schedulerRules[Tx any]() []storeRule[Tx] {
@@ -33,9 +32,9 @@ func scheduledRow(id string, days int) driver.OutboxRecord {
 	}
 }
 
-func (s *storeSuite[Tx]) schedule(rows ...driver.OutboxRecord) driver.Scheduler[Tx] {
+func (s *storeSuite[Tx]) schedule(rows ...driver.OutboxRecord) driver.Store[Tx] {
 	s.Helper()
-	store := optional[driver.Scheduler[Tx]](s)
+	store := s.Store
 	s.own(func(tx Tx) (err error) {
 		for _, row := range rows {
 			err = errors.Join(err, store.AddScheduled(s.ctx, tx, row))
@@ -47,7 +46,7 @@ func (s *storeSuite[Tx]) schedule(rows ...driver.OutboxRecord) driver.Scheduler[
 
 func (s *storeSuite[Tx]) wantOutbox(f driver.OutboxFilter, ids ...string) []driver.OutboxRecord {
 	s.Helper()
-	rows, err := optional[driver.OutboxAdmin](s).ListOutbox(s.ctx, f, 1000)
+	rows, err := s.Store.ListOutbox(s.ctx, f, 1000)
 	if err != nil || !slices.Equal(messageIDs(rows), ids) {
 		s.Fatalf("rows of %+v: %q, %v; want %q", f, messageIDs(rows), err, ids)
 	}
@@ -56,7 +55,7 @@ func (s *storeSuite[Tx]) wantOutbox(f driver.OutboxFilter, ids ...string) []driv
 
 func (s *storeSuite[Tx]) wantMoved(ids ...string) {
 	s.Helper()
-	rows, err := optional[driver.ScheduleQueue](s).MoveScheduled(s.ctx, "orders", 100)
+	rows, err := s.Store.MoveScheduled(s.ctx, "orders", 100)
 	if err != nil || !slices.Equal(messageIDs(rows), ids) {
 		s.Fatalf("moved %q, %v; want %q", messageIDs(rows), err, ids)
 	}
@@ -79,12 +78,12 @@ func moveScheduled[Tx any](s *storeSuite[Tx]) {
 	mail.Destination = "mail"
 	whole.Message = broker.Message{ID: "whole", Key: []byte{0, 0xff}, Headers: broker.Headers{{Name: "type", Value: []byte("paid")}}, Body: []byte{}}
 	store := s.schedule(whole, scheduledRow("later", 1), scheduledRow("first", -2), mail)
-	queue := optional[driver.OutboxQueue](s)
+	queue := s.Store
 	if backlog, err := queue.CountOutbox(s.ctx); err != nil || len(backlog) > 0 {
 		s.Errorf("backlog %+v, %v", backlog, err)
 	}
 	s.wantMoved("first", "whole")
-	if due, err := store.PollScheduled(s.ctx, []string{"orders", "mail", "other"}); err != nil || !slices.Equal(due, []string{"mail"}) {
+	if due, err := store.PollScheduled(s.ctx, []string{"orders", "mail", "other"}, nil); err != nil || !slices.Equal(due, []string{"mail"}) {
 		s.Errorf("due destinations %q, %v", due, err)
 	}
 	s.wantOutbox(driver.OutboxFilter{}, "first", "whole")
@@ -155,14 +154,14 @@ func cancelScheduled[Tx any](s *storeSuite[Tx]) {
 		return errors.Join(cancel(tx, "zeta", "kept", false), cancel(tx, "acme", "cancelled", true), cancel(tx, "acme", "cancelled", false))
 	})
 	// After this call the store knows whether it is sharded.
-	if due, err := store.PollScheduled(s.ctx, []string{"orders"}); err != nil || len(due) != 1 {
+	if due, err := store.PollScheduled(s.ctx, []string{"orders"}, nil); err != nil || len(due) != 1 {
 		s.Fatalf("due destinations: %q, %v", due, err)
 	}
 	rest := []string{"kept", "behind", "other lane"}
 	rollback := errors.New("roll back")
 	if err := s.Own(s.ctx, func(tx Tx) error {
 		err := cancel(tx, "acme", "kept", true)
-		if sharder, ok := abilities.Find[driver.Sharder](s.Store); (s.h.PostgreSQL || s.h.MySQL) && (!ok || !sharder.Sharded()) {
+		if (s.h.PostgreSQL || s.h.MySQL) && !s.Store.Sharded() {
 			s.wantMoved("other lane")
 			rest = rest[:2]
 		}

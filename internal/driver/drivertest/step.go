@@ -33,7 +33,7 @@ func (s *storeSuite[Tx]) doStep(l driver.LeasedClaim, x driver.Step) {
 // wantSteps checks the recorded steps, except for their exact times.
 func (s *storeSuite[Tx]) wantSteps(key inbox.Key, want ...driver.Step) []driver.Step {
 	s.Helper()
-	got, err := s.leaser().Steps(s.ctx, key)
+	got, err := s.Store.Steps(s.ctx, key)
 	if err != nil {
 		s.Fatalf("Steps: %v", err)
 	}
@@ -96,7 +96,7 @@ func recordSteps[Tx any](s *storeSuite[Tx]) {
 		}
 		o := resumeOptions()
 		o.Step = &driver.Step{Name: "late", Status: driver.StepDone, Attempts: 1}
-		if b, err := s.leaser().Resume(s.ctx, l, o); err == nil {
+		if b, err := s.Store.Resume(s.ctx, l, o); err == nil {
 			s.Error("a step after the end: no error")
 			b.Abort()
 		}
@@ -123,7 +123,6 @@ func failedStep[Tx any](s *storeSuite[Tx]) {
 // Steps are deleted when their key is purged, erased, or leased again after it has expired. A
 // redelivered message then starts at the first step.
 func forgetSteps[Tx any](s *storeSuite[Tx]) {
-	s.leaser()
 	x := driver.Step{Name: "reserve", Kind: "tx", Status: driver.StepDone, Attempts: 1}
 	for n, forget := range []func(c driver.Claim){
 		func(driver.Claim) { s.purge() },
@@ -146,7 +145,6 @@ func forgetSteps[Tx any](s *storeSuite[Tx]) {
 
 // Erase deletes the data of a key's steps together with that of the key.
 func eraseSteps[Tx any](s *storeSuite[Tx]) {
-	s.leaser()
 	x := driver.Step{Name: "charge", Kind: "call", Status: driver.StepDone, Request: []byte("card"), Result: []byte("name"), Error: "text", Attempts: 1}
 	for _, key := range []string{"k1", "other"} {
 		l := s.acquire(claim(key))

@@ -38,7 +38,6 @@ const (
 // The next call leases a due message and those that wait behind it, however many other lanes are
 // delayed.
 func dueBehindMany[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	s.manyHeld(enoughLanes)
 	s.lease()
 	s.parkAll(retry("z1", "z", 0), waits("z2", "z"))
@@ -49,7 +48,6 @@ func dueBehindMany[Tx any](s *storeSuite[Tx]) {
 // A waiting message whose predecessor was deleted without the store's knowledge is leased within a few
 // calls. Until then, Next asks for another call soon.
 func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	s.manyHeld(enoughLanes)
 	s.parkAll(retry("z1", "z", time.Hour), waits("z2", "z"))
 	s.outside("delete from inbox_parked where message_key = 'z1'")
@@ -71,7 +69,6 @@ func waitingBehindMany[Tx any](s *storeSuite[Tx]) {
 // After the head of a lane is discarded or released, the next call leases the lane's rows, however
 // many other lanes are delayed.
 func givenUpBeforeWaiting[Tx any](s *storeSuite[Tx]) {
-	s.parkedAdmin()
 	s.parkAll(retry("z1", "z", time.Hour), waits("z2", "z"), waits("z3", "z"))
 	s.manyHeld(enoughLanes)
 	s.lease()
@@ -86,7 +83,6 @@ func givenUpBeforeWaiting[Tx any](s *storeSuite[Tx]) {
 // A retry without next_attempt_at, as in the first version of the tables, is due from the time it was
 // parked.
 func retryWithoutTime[Tx any](s *storeSuite[Tx]) {
-	s.parker()
 	s.parkAll(retry("k1", "", time.Hour), retry("k2", "l2", time.Hour), waits("k3", "l2"))
 	s.outside("update inbox_parked set next_attempt_at = null")
 	for _, k := range []string{"k1", "k2"} {

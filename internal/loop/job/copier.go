@@ -117,7 +117,7 @@ func (c *Copier) copyDue(ctx, grace context.Context) time.Duration {
 	lease := max(5*c.cfg.Timeout, time.Second)
 	until := time.Now().Add(lease)
 	callCtx, cancel := context.WithTimeout(ctx, PollTimeout)
-	rows, err := c.cfg.Store.LeaseCopies(c.pacer.Measure(callCtx), driver.CopyRequest{Consumer: c.cfg.Consumer, Limit: batchSize, For: lease})
+	rows, err := c.cfg.Store.LeaseCopies(callCtx, driver.CopyRequest{Pacer: &c.pacer, Consumer: c.cfg.Consumer, Limit: batchSize, For: lease})
 	cancel()
 	c.noteStore(ctx, "lease", err)
 	if err != nil || len(rows) == 0 {

@@ -227,8 +227,8 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 	defer end()
 	callCtx, cancel := context.WithTimeout(lasting, PollTimeout)
 	defer cancel()
-	leased, err := p.cfg.Store.Lease(p.pacer.Measure(callCtx), driver.LeaseRequest{
-		Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
+	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
+		Pacer: &p.pacer, Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
 	})
 	if IsSetupError(err) {
 		return err

@@ -12,7 +12,7 @@ import (
 // fleet has the reports of the instances that may be running a handler. That of a release before 0.6.0 is zero.
 type fleet []intake.Report
 
-func readFleet(ctx context.Context, store Store, consumer string, now time.Time) (fleet, error) {
+func readFleet(ctx context.Context, store driver.LaneHolds, consumer string, now time.Time) (fleet, error) {
 	instances, err := store.Instances(ctx, consumer)
 	return runningFleet(instances, now), err
 }
@@ -59,11 +59,11 @@ type Plan struct {
 	Unprotected bool
 }
 
-// PlanRetry returns the errors of Store.Instances. singleWriter is that of driver.SingleWriter.
+// PlanRetry returns the errors of Store.Instances. singleWriter is that of driver.Database.
 //
 // It plans a hold even if no instance runs, because one may start a handler before the retry commits. The first release after
 // the commit then finds either that instance, or none, and in that case ends the hold at once.
-func PlanRetry(ctx context.Context, store Store, consumer string, singleWriter bool) (Plan, error) {
+func PlanRetry(ctx context.Context, store driver.LaneHolds, consumer string, singleWriter bool) (Plan, error) {
 	now, err := store.Now(ctx)
 	if err != nil {
 		return Plan{}, err

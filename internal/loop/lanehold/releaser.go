@@ -4,26 +4,29 @@ import (
 	"context"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // Releaser releases the held rows of one consumer. Several processes may do so at once. One Releaser must not be used concurrently.
 type Releaser struct {
-	Store    Store
+	Store    driver.LaneHolds
 	Consumer string
 	// Patience is how long a row waits for the report of an instance before the server's list is read.
 	Patience time.Duration
 	// Report, if set, stores this process's own report. now is the database's time, from after the rows were read.
 	Report func(ctx context.Context, now time.Time) error
 
-	seen   map[Row]time.Time // the database's time after each row was first read
+	seen   map[driver.HeldRow]time.Time // the database's time after each row was first read
 	server serverList
+	pacer  retry.PollPacer
 }
 
 // Round is the result of Releaser.Release.
 type Round struct {
 	// Held are the rows that still wait.
-	Held []Row
+	Held []driver.HeldRow
 	// New reports that a row was seen for the first time, and Gone that one is no longer held.
 	New, Gone bool
 	// Instances is how many instances may be running a handler.
@@ -34,7 +37,7 @@ type Round struct {
 
 // Release releases the rows whose lanes are free now. It does not wait for any.
 func (r *Releaser) Release(ctx context.Context) (Round, error) {
-	rows, err := r.Store.Held(ctx, r.Consumer)
+	rows, err := r.Store.Held(ctx, r.Consumer, &r.pacer)
 	if err != nil {
 		return Round{}, err
 	}
@@ -59,7 +62,7 @@ func (r *Releaser) Release(ctx context.Context) (Round, error) {
 		r.server.read(ctx, r.Store, r.Consumer, silent, now, f.longest())
 	}
 	round.Instances = len(f)
-	var free []Row
+	var free []driver.HeldRow
 	for _, row := range rows {
 		awaited := r.awaited(row, f)
 		if awaited == nil {
@@ -77,8 +80,8 @@ func (r *Releaser) Release(ctx context.Context) (Round, error) {
 }
 
 // note updates r.seen.
-func (r *Releaser) note(rows []Row, now time.Time) (round Round) {
-	seen := make(map[Row]time.Time, len(rows))
+func (r *Releaser) note(rows []driver.HeldRow, now time.Time) (round Round) {
+	seen := make(map[driver.HeldRow]time.Time, len(rows))
 	kept := 0
 	for _, row := range rows {
 		at, isKnown := r.seen[row]
@@ -112,7 +115,7 @@ func (r *Releaser) silent(f fleet, now time.Time) (silent fleet) {
 }
 
 // awaited returns an instance that may run the row's lane since before the row was visible, or nil.
-func (r *Releaser) awaited(row Row, f fleet) *intake.Report {
+func (r *Releaser) awaited(row driver.HeldRow, f fleet) *intake.Report {
 	seen := r.seen[row]
 	for i := range f {
 		byReport := f[i].Running.Since(row.Lane)

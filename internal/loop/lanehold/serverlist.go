@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
 )
 
@@ -32,7 +33,7 @@ func (s *serverList) since(leases bool) time.Time {
 }
 
 // read updates the lists. now is the database's time before the call. After an error, the rows merely wait longer.
-func (s *serverList) read(ctx context.Context, store Store, consumer string, silent fleet, now time.Time, longest time.Duration) {
+func (s *serverList) read(ctx context.Context, store driver.LaneHolds, consumer string, silent fleet, now time.Time, longest time.Duration) {
 	if s.denied {
 		return
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/loop/job"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 const (
@@ -31,11 +31,10 @@ type Watcher struct {
 	lastNew   time.Time
 	instances int
 	failures  job.FailureLog
-	pacer     retry.PollPacer
 }
 
 // NewWatcher returns a Watcher. report is Releaser.Report. onRelease is called when rows have become due.
-func NewWatcher(env job.Env, store Store, report func(ctx context.Context, now time.Time) error, onRelease func()) *Watcher {
+func NewWatcher(env job.Env, store driver.LaneHolds, report func(ctx context.Context, now time.Time) error, onRelease func()) *Watcher {
 	return &Watcher{
 		env: env, onRelease: onRelease,
 		releaser: Releaser{Store: store, Consumer: env.Consumer, Patience: patience, Report: report},
@@ -50,7 +49,7 @@ func (w *Watcher) Step(ctx context.Context) time.Duration {
 	}
 	callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
-	round, err := w.releaser.Release(w.pacer.Measure(callCtx))
+	round, err := w.releaser.Release(callCtx)
 	if err != nil {
 		if len(w.releaser.seen) > 0 { // Otherwise no row is known to wait, and the poller reports the database's trouble.
 			w.failures.Note(ctx, w.env, err)
@@ -73,5 +72,5 @@ func (w *Watcher) Step(ctx context.Context) time.Duration {
 		interval = heldInterval
 	}
 	interval = min(max(interval, time.Duration(w.instances)*perInstance), idleInterval)
-	return max(interval, w.pacer.Rest(ctx))
+	return max(interval, w.releaser.pacer.Rest(ctx))
 }

@@ -97,9 +97,6 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	if g.Paused() {
 		g.endIdleOutage()
 	}
-	if g.cfg.Store == nil {
-		return nil
-	}
 	s := &g.store
 	select {
 	case s.lock <- struct{}{}:

@@ -46,7 +46,7 @@ type Txn[Tx any] struct {
 }
 
 // Begin opens a transaction and claims the keys.
-func Begin[Tx any](ctx context.Context, store driver.Store[Tx], claims Claims, o driver.BeginOptions) (*Txn[Tx], error) {
+func Begin[Tx any](ctx context.Context, store driver.Transactor[Tx], claims Claims, o driver.BeginOptions) (*Txn[Tx], error) {
 	batch, err := store.Begin(ctx, claims.keys, o)
 	if err != nil {
 		return nil, err
@@ -164,5 +164,5 @@ func (t *Txn[Tx]) Abort() {
 	}
 }
 
-// Optional returns the store's batch, in which the consumer looks for optional interfaces such as driver.Sealer.
-func (t *Txn[Tx]) Optional() any { return t.batch }
+// Notes returns the methods of the batch that cannot change what commits.
+func (t *Txn[Tx]) Notes() driver.BatchNotes { return t.batch }

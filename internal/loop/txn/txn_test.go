@@ -9,6 +9,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/loop/txn"
+	"github.com/ackafter/ackafter/internal/testutil/blankstore"
 )
 
 // scriptedStore gives every claim the same entry. Finish and Park return writeErr.
@@ -19,10 +20,13 @@ type scriptedStore struct {
 }
 
 func (s *scriptedStore) Begin(context.Context, []driver.Claim, driver.BeginOptions) (driver.Batch[int], error) {
-	return scriptedBatch{s}, nil
+	return scriptedBatch{store: s}, nil
 }
 
-type scriptedBatch struct{ store *scriptedStore }
+type scriptedBatch struct {
+	blankstore.Notes
+	store *scriptedStore
+}
 
 func (b scriptedBatch) Entries() []driver.Entry                         { return []driver.Entry{b.store.entry} }
 func (b scriptedBatch) Start(context.Context, int) (int, error)         { return 0, nil }

@@ -67,7 +67,7 @@ type ConfigAdvisor interface {
 
 // WriterLister is a Dialect that does not list its transactions as PostgreSQL does.
 type WriterLister interface {
-	// Writers implements lanehold.Store.Writers.
+	// Writers implements driver.LaneHolds.Writers.
 	Writers(ctx context.Context, db *sql.DB) ([]string, error)
 }
 

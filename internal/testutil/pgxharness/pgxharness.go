@@ -31,14 +31,6 @@ func Harness(at Place) drivertest.StoreHarness[pgx.Tx] {
 		PostgreSQL:     true,
 		NamesStatement: true,
 		DeadTx:         true,
-		Parking:        true,
-		Copying:        true,
-		Marking:        true,
-		Purging:        true,
-		EventTimes:     true,
-		Recording:      true,
-		Peeking:        true,
-		Leasing:        true,
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ackafter/ackafter/internal/loop/lanehold"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
@@ -49,7 +49,7 @@ func (p *writersPace) done(isFresh bool) {
 // Writers implements dialect.WriterLister. It lists the writers of the whole server.
 func (d *mysql) Writers(ctx context.Context, db *sql.DB) (names []string, err error) {
 	if !d.writers.take() {
-		return nil, lanehold.ErrNoRecentList
+		return nil, driver.ErrNoRecentList
 	}
 	var isFresh bool
 	err = d.Transact(ctx, db, true, func(tx dialect.Querier) (err error) {
@@ -61,7 +61,7 @@ func (d *mysql) Writers(ctx context.Context, db *sql.DB) (names []string, err er
 	case sqlstate.IsDenied(err):
 		return nil, fmt.Errorf("%w without the PROCESS privilege: %w", errors.ErrUnsupported, err)
 	case err == nil && !isFresh:
-		return nil, lanehold.ErrNoRecentList
+		return nil, driver.ErrNoRecentList
 	}
 	return names, err
 }

@@ -135,8 +135,6 @@ func (s *failingStore) Begin(ctx context.Context, claims []driver.Claim, o drive
 
 type failingCommit struct{ driver.Batch[*sql.Tx] }
 
-func (b failingCommit) Unwrap() driver.Batch[*sql.Tx] { return b.Batch }
-
 func (b failingCommit) Commit(context.Context) error {
 	b.Abort()
 	return driver.ErrCommitUnknown

@@ -1,0 +1,27 @@
+package sqlstore
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore/pgadvice"
+)
+
+// SampleServer implements [driver.ServerSampler].
+func (s *Store) SampleServer(ctx context.Context, withHolder bool) (driver.ServerSample, error) {
+	d := s.db.Dialect()
+	if !d.isPostgres() {
+		return driver.ServerSample{}, errors.ErrUnsupported
+	}
+	return call(ctx, s, "read the oldest transaction and the policies", func(ctx context.Context) (driver.ServerSample, error) {
+		return pgadvice.ReadSample(ctx, rowScanner{s.db}, d.prefix, withHolder)
+	})
+}
+
+// rowScanner implements pgadvice.Scanner.
+type rowScanner struct{ db DB }
+
+func (r rowScanner) Scan(ctx context.Context, sql string, args []any, dest ...any) error {
+	return r.db.Read(ctx, statement(sql, args...).Scan(dest...))
+}
