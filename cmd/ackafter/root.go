@@ -37,8 +37,9 @@ Prefer the variable when the URL holds a password: other users of the machine ca
 see command lines. PGPASSWORD and ~/.pgpass work too. No command prints a
 password.
 
-A duration is written like 30s, 90m, 1h30m or 7d. A time is an age (90m, "2 days ago"), a date,
-or a date and a time, as the commands print it or in RFC 3339. Without an offset it is UTC.
+A duration is written like 30s, 90m, 1h30m or 7d. A time is an age (90m, "2 days ago"), "now",
+a date, or a date and a time: as the commands print it, in RFC 3339, or like "2026-01-31 08:00".
+Without an offset it is UTC. Give any other zone as an offset: "2026-01-31 08:00+01:00".
 
 A command for one key does not get slower as the tables grow. With very many tenants, or on
 Citus, pass --tenant and --consumer to avoid a scan. "stats", "pipeline list", "consumer rename"

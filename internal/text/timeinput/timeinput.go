@@ -2,15 +2,12 @@
 package timeinput
 
 import (
-	"cmp"
 	"errors"
 	"math"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const day = 24 * time.Hour
@@ -18,8 +15,8 @@ const day = 24 * time.Hour
 var (
 	errDuration = errors.New("must be a duration such as 30s, 90m, 1h30m or 7d")
 	errTooLong  = errors.New("must be shorter than 292 years")
-	errTime     = errors.New("must be an age (90m, 36h, 7d) or a time (2026-01-31, 2026-01-31 08:00, 2026-01-31T08:00:00Z)")
-	errRemark   = errors.New("the text in parentheses could change the time: leave it out, and give a UTC offset, as in 2026-01-31 08:00+01:00")
+	errTime     = errors.New(`must be an age (90m, 36h, 7d) or a time (now, 2026-01-31, 2026-01-31 08:00, 2026-01-31 08:00:00 UTC, 2026-01-31T08:00:00Z); ` +
+		"for another zone than UTC, give a UTC offset, as in 2026-01-31 08:00+01:00")
 )
 
 var units = map[string]time.Duration{
@@ -27,17 +24,20 @@ var units = map[string]time.Duration{
 	"h": time.Hour, "hr": time.Hour, "hour": time.Hour, "d": day, "day": day, "w": 7 * day, "week": 7 * day, "y": 365 * day, "year": 365 * day,
 }
 
+// layouts are the forms of a time. time.Parse also accepts a fraction after the seconds.
+// None has "MST", for which time.Parse takes an unknown zone as UTC.
+var layouts = []string{
+	"2006-01-02",
+	"2006-01-02T15:04", "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04:05Z07:00", "2006-01-02T15:04:05Z0700",
+	"2006-01-02 15:04", "2006-01-02 15:04 UTC", "2006-01-02 15:04Z07:00",
+	"2006-01-02 15:04:05", "2006-01-02 15:04:05 UTC", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04:05Z0700", "2006-01-02 15:04:05Z07",
+	"2006-01-02 15:04:05 Z07:00", "2006-01-02 15:04:05 Z0700", "2006-01-02 15:04:05 +0000 UTC",
+}
+
 var (
 	part = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([a-zA-Z]+),? ?`)
-	// withRemark is a time that is followed by text in parentheses.
-	withRemark = regexp.MustCompile(`^(.*) \( ?([^()]*?) ?\)$`)
-	// distance is the remark after a printed time.
-	distance = regexp.MustCompile(`^(now|in \d+[smhdy]|\d+[smhdy] ago)$`)
-	// zoneRemark is an offset, an abbreviation or a name of the time zone database.
-	zoneRemark = regexp.MustCompile(`^(?:(?:UTC|GMT)? ?([+-]\d[\d:]*)|([A-Z]{2,5}|\w+/[\w/+-]+))$`)
-	halfOfDay  = regexp.MustCompile(`(?i)^[ap]\.?m\.?$`)
-	// withoutOffset is a date, with or without a clock time.
-	withoutOffset = regexp.MustCompile(`^\d{4}-\d\d-\d\d([Tt ][\d:.,]+)?$`)
+	// distance is what display.Moment prints after a time.
+	distance = regexp.MustCompile(` \((now|in \d+[smhdy]|\d+[smhdy] ago)\)$`)
 )
 
 // Duration reads what time.ParseDuration does, and also days, weeks, years of 365 days, and units as words: "7d", "1 day 12h".
@@ -77,76 +77,28 @@ type Time struct {
 	at       time.Time
 	ago      time.Duration
 	relative bool
-	midnight bool // the start of that day in UTC
 }
 
-// Parse reads a date, a time, an age ("90m", "3 days ago"), "now", "today" or "yesterday". A time without an offset is
-// UTC, like every time that the project prints. An empty text is unset. Text in parentheses may follow, unless it could
-// name another zone.
+// Parse reads a time in one of the layouts, an age ("90m", "3 days ago") or "now". A time without an offset is UTC,
+// like every time that the project prints. An empty text is unset.
 func Parse(text string) (Time, error) {
 	if text == "" {
 		return Time{}, nil
 	}
 	text = strings.Join(strings.Fields(text), " ")
-	parts := withRemark.FindStringSubmatch(text)
-	if parts == nil {
-		return parse(text)
-	}
-	t, err := parse(parts[1])
-	if err == nil && !t.allowsRemark(parts[1], parts[2]) {
-		return Time{}, errRemark
-	}
-	return t, err
-}
-
-// allowsRemark reports whether t, which was read from text, means the same with the remark.
-func (t Time) allowsRemark(text, remark string) bool {
-	isAge := t.relative && !t.midnight
-	assumesUTC := t.midnight || withoutOffset.MatchString(text)
-	zone := zoneRemark.FindStringSubmatch(remark)
-	switch {
-	case isAge, distance.MatchString(remark):
-		return true
-	case assumesUTC:
-		return timestamp.FitsZone(time.Time{}, remark)
-	case halfOfDay.MatchString(remark):
-		return false
-	case zone != nil:
-		return timestamp.FitsZone(t.at, cmp.Or(zone[1], zone[2]))
-	}
-	return true
-}
-
-func parse(text string) (Time, error) {
-	switch strings.ToLower(text) {
-	case "now":
+	if strings.EqualFold(text, "now") {
 		return Time{relative: true}, nil
-	case "today":
-		return Time{relative: true, midnight: true}, nil
-	case "yesterday":
-		return Time{relative: true, midnight: true, ago: day}, nil
-	}
-	switch t, err := timestamp.ParseStrict(completed(text)); {
-	case errors.Is(err, timestamp.ErrTwoZones):
-		return Time{}, err
-	case err == nil && !t.IsZero():
-		return Time{at: t}, nil
 	}
 	if d, err := Duration(strings.TrimSuffix(text, " ago")); err == nil && d > 0 {
 		return Time{relative: true, ago: d}, nil
 	}
-	return Time{}, errTime
-}
-
-// completed adds the offset of UTC to a time that has none, and midnight to a date.
-func completed(text string) string {
-	switch parts := withoutOffset.FindStringSubmatch(text); {
-	case parts == nil:
-		return text
-	case parts[1] == "":
-		return text + "T00:00Z"
+	text = strings.ToUpper(distance.ReplaceAllString(text, "")) // RFC 3339 allows "t" and "z".
+	for _, layout := range layouts {
+		if t, err := time.Parse(layout, text); err == nil && !t.IsZero() {
+			return Time{at: t}, nil
+		}
 	}
-	return text + "Z"
+	return Time{}, errTime
 }
 
 // IsSet reports whether t was parsed from a text.
@@ -154,10 +106,7 @@ func (t Time) IsSet() bool { return t != Time{} }
 
 // At returns the time, or zero if t is unset.
 func (t Time) At(now time.Time) time.Time {
-	switch {
-	case t.midnight:
-		return now.Add(-t.ago).Truncate(day)
-	case t.relative:
+	if t.relative {
 		return now.Add(-t.ago)
 	}
 	return t.at
