@@ -40,8 +40,12 @@ Any other file has one JSON object per line, of up to 256 MiB, with these fields
   message_id, source   two strings that identify the original, with the integer position
   state                the value "discarded" skips the line
 Other top-level fields are ignored, and other fields of content are refused. A file may have
-UTF-8, UTF-16, a byte order mark, CRLF and blank lines. "replay run" buffers standard input in a
-temporary file. If each line is only a JSON body, pass --plain-bodies.
+CRLF and blank lines. "replay run" buffers standard input in a temporary file. If each line is
+only a JSON body, pass --plain-bodies.
+
+Every file, also one of keys, must be UTF-8, or UTF-16 with a byte order mark. Convert any other
+with iconv. Do not write one with ">" in Windows PowerShell, which can change characters outside
+ASCII, and so the keys. Use cmd.exe.
 
 With --webhook, each message of a file is an event from a sender's list, and gets the source, id
 and headers that the endpoint would give it. No signature is checked. A list seldom has the bytes

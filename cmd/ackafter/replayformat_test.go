@@ -25,6 +25,34 @@ func replayFile(t *testing.T, text string) string {
 	return "file:" + path
 }
 
+func inUTF16(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, text string) string {
+	t.Helper()
+	encoded, err := unicode.UTF16(order, mark).NewEncoder().String(text)
+	stopOn(t, err)
+	return encoded
+}
+
+func TestReplayNamesAWrongEncoding(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{`{"content":{"body":{"text":"é"}}}`, rpkRecord, rabbitGet, sqsReceived("é")} {
+		text := line + "\n" + strings.Replace(line, "é", "ë", 1) + "\n"
+		marked := inUTF16(t, unicode.LittleEndian, unicode.UseBOM, text)
+		for encoded, want := range map[string][]string{
+			inUTF16(t, unicode.LittleEndian, unicode.IgnoreBOM, text): {"line 1", "UTF-16 without a byte order mark", "iconv"},
+			inUTF16(t, unicode.BigEndian, unicode.IgnoreBOM, text):    {"line 1", "UTF-16 without a byte order mark", "iconv"},
+			strings.Replace(text, "ë", "\xeb", 1):                     {"line 2", "Windows-1252", "iconv"},
+			"\ufeff" + strings.Replace(text, "ë", "\xeb", 1):          {"line 2", "Windows-1252", "iconv"},
+			strings.Replace(marked, "\xeb\x00", "\x00\xd8", 1):        {"line 2", "not valid UTF-16"},
+		} {
+			saved, o := saveRange(t, replayFile(t, encoded))
+			o.expect(t, exitFailure, want...)
+			if len(saved) > 0 {
+				t.Errorf("%q: messages were saved", encoded)
+			}
+		}
+	}
+}
+
 func TestReplayFileVariants(t *testing.T) {
 	t.Parallel()
 	const body = `{"id":"Zoë"}`
@@ -32,13 +60,7 @@ func TestReplayFileVariants(t *testing.T) {
 	files := []string{clean, "\ufeff" + clean, strings.ReplaceAll(clean, "\n", "\r\n\r\n"), strings.Replace(clean, "T08:00:01Z", " 09:00:01+0100", 1)}
 	files = append(files, strings.Replace(clean, `"position":1`, `"position":1.0`, 1), strings.Replace(clean, `"position":1`, `"position":"1"`, 1))
 	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
-		for _, bom := range []unicode.BOMPolicy{unicode.UseBOM, unicode.IgnoreBOM} {
-			text, err := unicode.UTF16(order, bom).NewEncoder().String(clean)
-			if err != nil {
-				t.Fatal(err)
-			}
-			files = append(files, text)
-		}
+		files = append(files, inUTF16(t, order, unicode.UseBOM, clean))
 	}
 	term := &terminal{t: t}
 	cluster, brokers := fakeKafka(t)

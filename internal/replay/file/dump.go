@@ -119,8 +119,8 @@ func (d *dumpReader) envelope() ([]byte, jsonObject, error) {
 		if !json.Valid(raw) {
 			return nil, jsonObject{}, errors.New("is not valid JSON: the file was cut or edited; dump the messages again")
 		}
-		if d.utf16 && wasMisdecoded(raw) {
-			return nil, jsonObject{}, errCodePage
+		if d.utf16 && bytes.ContainsRune(raw, utf8.RuneError) {
+			return nil, jsonObject{}, errNotUTF16
 		}
 		o, err := field{raw: raw}.object()
 		if err != nil || !isSQSResponse(o) {

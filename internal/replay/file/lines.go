@@ -8,8 +8,8 @@ import (
 	"io"
 	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 )
@@ -23,35 +23,24 @@ const (
 
 var (
 	errLongLine = fmt.Errorf("is longer than %d bytes", MaxLine)
-	errNotUTF8  = errors.New("is not UTF-8: convert the file, for example with iconv -f CP1252 -t UTF-8")
-	errZeroByte = errors.New("holds a zero byte, as in UTF-32 or binary data: convert the file to UTF-8")
-	errCodePage = errors.New(`was converted through a code page, as by ">" in Windows PowerShell, which has changed its characters: ` +
-		"write the file again from cmd.exe")
+	errNotUTF8  = errors.New("is not UTF-8: convert the file from its encoding, for example from Windows-1252 with iconv -f CP1252 -t UTF-8")
+	errZeroByte = errors.New("holds a zero byte, as in UTF-16 without a byte order mark, UTF-32 or binary data: " +
+		"convert the file to UTF-8, for example with iconv -f UTF-16LE -t UTF-8")
+	errNotUTF16 = errors.New("is not valid UTF-16, or holds U+FFFD: write the file again as UTF-8")
 )
 
-// lineReader reads the lines of a file in UTF-8 or UTF-16.
+// lineReader reads the lines of a file that is UTF-8 or has a byte order mark.
 type lineReader struct {
-	text  *bufio.Reader
+	text *bufio.Reader
+	// utf16 says that U+FFFD may stand for invalid input, which the decoder replaces without an error.
 	utf16 bool
 }
 
 func newLineReader(file io.Reader) *lineReader {
-	r := &lineReader{text: bufio.NewReaderSize(file, lineChunk)}
-	head, _ := r.text.Peek(2) // An error comes again with the first read.
-	// JSON starts with ASCII, so a zero byte shows UTF-16 without a byte order mark.
-	order := unicode.LittleEndian
-	switch {
-	case len(head) < 2:
-	case string(head) == "\xff\xfe" || head[1] == 0:
-		r.utf16 = true
-	case string(head) == "\xfe\xff" || head[0] == 0:
-		order = unicode.BigEndian
-		r.utf16 = true
-	}
-	if r.utf16 {
-		r.text = bufio.NewReaderSize(unicode.UTF16(order, unicode.IgnoreBOM).NewDecoder().Reader(r.text), lineChunk)
-	}
-	return r
+	raw := bufio.NewReader(file)
+	mark, _ := raw.Peek(2)                                               // An error comes again with the first read.
+	text := transform.NewReader(raw, unicode.BOMOverride(transform.Nop)) // A UTF-8 decoder would replace kcat's binary data.
+	return &lineReader{text: bufio.NewReaderSize(text, lineChunk), utf16: string(mark) == "\xff\xfe" || string(mark) == "\xfe\xff"}
 }
 
 // next returns the next line with its end, or io.EOF. It is valid until the next call. A line is kept in chunks
@@ -88,23 +77,7 @@ func (r *lineReader) check(line []byte) ([]byte, error) {
 	case !utf8.Valid(line):
 		return nil, errNotUTF8
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):
-		return nil, errors.New("is not valid UTF-16, or holds U+FFFD: convert the file to UTF-8")
-	case r.utf16 && wasMisdecoded(line):
-		return nil, errCodePage
+		return nil, errNotUTF16
 	}
 	return line, nil
-}
-
-// wasMisdecoded reports whether text is UTF-8 that was read in a code page of the Windows console. Its keys would be new ones.
-// Hardly any other text is valid UTF-8 in such a code page, unless it is ASCII.
-func wasMisdecoded(text []byte) bool {
-	if isASCII := utf8.RuneCount(text) == len(text); isASCII {
-		return false
-	}
-	for _, page := range []*charmap.Charmap{charmap.CodePage437, charmap.CodePage850} {
-		if original, err := page.NewEncoder().Bytes(text); err == nil && utf8.Valid(original) {
-			return true
-		}
-	}
-	return false
 }
