@@ -164,6 +164,8 @@ func TestReplayRefusesLossyDumps(t *testing.T) {
 		edit(rabbitGet, " é", ""):                                  {"has 6 bytes, but payload_bytes is 9", file.DumpRabbitMQ},
 		edit(sqsResponse(sqsReceived("secret é")), "é", "?"):       {"MD5OfBody", file.DumpSQS},
 		"+-------------+\n| routing_key |":                         {"table", file.DumpRabbitMQ},
+		edit(rabbitGet, `"N":7`, `"N":"\ud800"`):                   {"properties.headers", "lone surrogate"},
+		edit(sqsReceived("a"), "A1", `\ud800`):                     {"attributes", "lone surrogate"},
 		"MESSAGES\tsecret":                                         {"table", file.DumpSQS},
 		kcatRecord + "\n% ERROR: secret":                           {"standard error"},
 		kcatRecord[:60] + "\n" + kcatRecord:                        {"line 1", "cut off"},

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/text/encoding/unicode"
 
@@ -118,6 +119,45 @@ func TestReplayFileIsCheckedBeforePublishing(t *testing.T) {
 	term.run("replay", "run", replayFile(t, `{"content":{"broker_key":null,"value":null}}`), "--to", "kafka:copies", brokers).lacks(t, "--plain-bodies")
 	if copies := readCopies(t, cluster); len(copies) > 0 {
 		t.Errorf("%d messages were published", len(copies))
+	}
+}
+
+func TestKeyFileNeverChangesAKey(t *testing.T) {
+	t.Parallel()
+	const start = `{"consumer":"billing","handled_at":"2026-01-01 01:00:00+01",`
+	read := func(text string) (lines []file.KeyLine, err error) {
+		err = file.ReadKeys(strings.NewReader(text), func(line file.KeyLine) error {
+			lines = append(lines, line)
+			return nil
+		})
+		return lines, err
+	}
+	clean := start + `"Tenant":"Zoë","message_key":"\ufffd\ud83d\ude00\\ud800","of_a_later_release":{}}` + "\r\n"
+	want := file.KeyLine{Consumer: "billing", Tenant: "Zoë", MessageKey: "\ufffd😀\\ud800", Number: 1}
+	for _, text := range []string{clean, "\ufeff" + clean, inUTF16(t, unicode.BigEndian, unicode.UseBOM, clean)} {
+		lines, err := read(text)
+		if err != nil || len(lines) != 1 || !lines[0].HandledAt.Equal(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)) {
+			t.Fatalf("%q: %+v, %v", text, lines, err)
+		}
+		if want.HandledAt = lines[0].HandledAt; lines[0] != want {
+			t.Errorf("%q: %+v", text, lines[0])
+		}
+	}
+	for fields, want := range map[string]string{
+		`"message_key":"a","message_key":"b"`:         "field message_key is repeated",
+		`"message_key":"a","meſſage_key":"b"`:         "field message_key is repeated",
+		`"message_key":"a","tenant":"a","TENANT":"b"`: "field tenant is repeated",
+		`"message_key":"\ud800"`:                      "lone surrogate",
+		`"message_key":"a","tenant":"\udc00"`:         "lone surrogate",
+		`"message_key":"Zo` + "\xeb" + `"`:            "not UTF-8",
+		`"message_key":"a","tenant":7`:                "field tenant must be a string",
+		`"message_key":"a","position":1.5`:            "field position must be a whole number",
+		`"message_key":"a\u0000"`:                     "NUL",
+		`"key":"a"`:                                   "field message_key is missing",
+	} {
+		if _, err := read(clean + start + fields + "}"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v; want %q", fields, err, want)
+		}
 	}
 }
 

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/jsontext"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // pathLimit is the most characters of a path that an error shows.
@@ -33,37 +35,41 @@ func (f field) errorf(format string, args ...any) error {
 	return fmt.Errorf("field %s %s", display.Printable(display.Shortened(f.path, pathLimit)), fmt.Sprintf(format, args...))
 }
 
-// text reads a string. Unlike encoding/json it does not replace a lone surrogate, which
-// would change the message's key.
-func (f field) text(into *string) error {
+// decode is json.Unmarshal, which leaves into as it is for null. what describes the expected value.
+func (f field) decode(into any, what string) error {
 	if f.isNull() {
 		return nil
 	}
-	if f.raw[0] != '"' {
-		return f.errorf("must be a string")
+	if json.Unmarshal(f.raw, into) != nil {
+		return f.errorf("must be %s", what) // The error of encoding/json may quote the value.
 	}
-	text, rule := jsontext.AppendUnescaped(nil, f.raw[1:len(f.raw)-1])
-	if rule != "" {
+	return f.checkEscapes()
+}
+
+// checkEscapes rejects a lone surrogate anywhere in the value. encoding/json replaces it with U+FFFD, which would change a key.
+func (f field) checkEscapes() error {
+	if _, rule := jsontext.AppendUnescaped(nil, f.raw); rule != "" {
 		return f.errorf("%s", rule)
 	}
-	*into = string(text)
 	return nil
 }
 
-// textBytes is text for bytes. It leaves into nil for null.
+// text reads a string from input that is valid UTF-8.
+func (f field) text(into *string) error { return f.decode(into, "a string") }
+
+func (f field) base64(into *[]byte) error { return f.decode(into, "standard base64 with padding") }
+
+// textBytes reads a string byte for byte, even if it is not UTF-8. It leaves into nil for null.
 func (f field) textBytes(into *[]byte) error {
 	if f.isNull() {
 		return nil
 	}
-	var text string
-	err := f.text(&text)
-	*into = []byte(text)
-	return err
-}
-
-func (f field) base64(into *[]byte) error {
-	if json.Unmarshal(f.raw, into) != nil {
-		return f.errorf("must be standard base64 with padding")
+	if !f.opens('"') {
+		return f.errorf("must be a string")
+	}
+	var rule string
+	if *into, rule = jsontext.AppendUnescaped([]byte{}, f.raw[1:len(f.raw)-1]); rule != "" {
+		return f.errorf("%s", rule)
 	}
 	return nil
 }
@@ -78,6 +84,19 @@ func (f field) integer(into *int64) error {
 		return f.errorf("must be a whole number")
 	}
 	*into = n
+	return nil
+}
+
+// time reads a time with a UTC offset.
+func (f field) time(into *time.Time) error {
+	var text string
+	err := f.text(&text)
+	if err != nil || f.isNull() {
+		return err
+	}
+	if *into, err = timestamp.ParseStrict(text); err != nil {
+		return f.errorf("%v", err)
+	}
 	return nil
 }
 
@@ -142,7 +161,7 @@ func (f field) object(names ...string) (jsonObject, error) {
 		if err != nil || decoder.Decode(&value) != nil {
 			return o, f.errorf("is not a JSON object")
 		}
-		name := strings.ToLower(fmt.Sprint(token))
+		name := strings.ToLower(strings.ToUpper(fmt.Sprint(token))) // For encoding/json, "ſ" is an "s" too.
 		switch {
 		case o.has(name):
 			return o, o.get(name).errorf("is repeated")

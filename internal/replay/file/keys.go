@@ -3,8 +3,7 @@ package file
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -64,72 +63,59 @@ func ReadKeys(input io.Reader, each func(KeyLine) error) error {
 }
 
 func passKey(text []byte, number int, each func(KeyLine) error) error {
-	line, err := parseKeyLine(text)
-	if err != nil {
+	line := KeyLine{Number: number}
+	if err := cmp.Or(line.decode(text), line.check()); err != nil {
 		return fmt.Errorf(`%w; "ackafter replay plan --keys" writes such a file`, err)
 	}
-	line.Number = number
 	return each(line)
 }
 
-func parseKeyLine(text []byte) (line KeyLine, err error) {
+// decode reads a line that is valid UTF-8.
+func (l *KeyLine) decode(text []byte) error {
 	if err := checkSyntax(text); err != nil {
-		return line, err
+		return err
 	}
-	top, err := field{raw: text}.object()
-	if err != nil {
-		return line, err
+	// encoding/json would take the last of two names that differ at most in case, and replace a lone surrogate.
+	whole := field{raw: text}
+	top, err := whole.object()
+	if err := cmp.Or(err, whole.checkEscapes(), top.get("handled_at").time(&l.HandledAt), top.get("message_time").time(&l.MessageTime)); err != nil {
+		return err
 	}
-	required := func(name string, into *string) error {
-		err := top.get(name).text(into)
-		isUsable := *into != "" && !strings.ContainsRune(*into, 0)
-		if err == nil && !isUsable {
-			return top.get(name).errorf("is missing, empty or has a NUL")
+	err = json.Unmarshal(text, &struct {
+		*KeyLine
+		HandledAt   any `json:"handled_at"` // The times may be in a variant of RFC 3339.
+		MessageTime any `json:"message_time"`
+	}{KeyLine: l})
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		name := strings.TrimPrefix(wrong.Field, "KeyLine.")
+		if name == "position" {
+			return top.get(name).errorf("must be a whole number")
 		}
-		return err
-	}
-	var at string
-	err = cmp.Or(required("consumer", &line.Consumer), top.get("tenant").text(&line.Tenant), required("message_key", &line.MessageKey), required("handled_at", &at))
-	if err != nil {
-		return line, err
-	}
-	if line.HandledAt, err = timestamp.ParseStrict(at); err != nil {
-		return line, top.get("handled_at").errorf("%v", err)
-	}
-	if timestamp.OrZero(line.HandledAt).IsZero() {
-		return line, top.get("handled_at").errorf("is a placeholder")
-	}
-	return line, line.readMessageFields(top)
-}
-
-var planPattern = regexp.MustCompile(`^[[:alnum:]]{0,64}$`)
-
-func (l *KeyLine) readMessageFields(top jsonObject) error {
-	var at string
-	err := cmp.Or(top.get("plan").text(&l.Plan), top.get("skipped").text(&l.Skipped), top.get("source").text(&l.Source), top.get("message_id").text(&l.MessageID),
-		top.get("message_time").text(&at), top.get("body_sha256").text(&l.BodySum), top.get("worker").text(&l.Worker))
-	if position := top.get("position"); err == nil && !position.isNull() {
-		l.Position = new(int64)
-		err = position.integer(l.Position)
-	}
-	if err != nil {
-		return err
-	}
-	if l.Position != nil && *l.Position < 0 {
-		return top.get("position").errorf("must not be negative")
-	}
-	if !planPattern.MatchString(l.Plan) {
-		return top.get("plan").errorf("must have at most 64 letters and digits")
+		return top.get(name).errorf("must be a string")
 	}
 	l.BodySum = strings.ToLower(l.BodySum)
-	if sum, err := hex.DecodeString(l.BodySum); err != nil || len(sum) != 0 && len(sum) != sha256.Size {
-		return top.get("body_sha256").errorf("must have 64 hexadecimal digits")
-	}
-	if at == "" {
-		return nil
-	}
-	if l.MessageTime, err = timestamp.ParseStrict(at); err != nil {
-		return top.get("message_time").errorf("%v", err)
+	return err
+}
+
+var (
+	planPattern = regexp.MustCompile(`^[[:alnum:]]{0,64}$`)
+	sumPattern  = regexp.MustCompile(`^([[:xdigit:]]{64})?$`)
+)
+
+func (l *KeyLine) check() error {
+	switch {
+	case l.Consumer == "", strings.ContainsRune(l.Consumer, 0):
+		return errors.New("field consumer is missing, empty or has a NUL")
+	case l.MessageKey == "", strings.ContainsRune(l.MessageKey, 0):
+		return errors.New("field message_key is missing, empty or has a NUL")
+	case timestamp.IsPlaceholder(l.HandledAt):
+		return errors.New("field handled_at is missing or a placeholder")
+	case l.Position != nil && *l.Position < 0:
+		return errors.New("field position must not be negative")
+	case !planPattern.MatchString(l.Plan):
+		return errors.New("field plan must have at most 64 letters and digits")
+	case !sumPattern.MatchString(l.BodySum):
+		return errors.New("field body_sha256 must have 64 hexadecimal digits")
 	}
 	return nil
 }

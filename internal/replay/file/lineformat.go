@@ -11,7 +11,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/text/display"
-	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // This file has the line formats. Errors name fields and never quote
@@ -112,23 +111,9 @@ func ParseLine(line []byte) (*broker.Message, error) {
 
 // readOrigin reads where and when the message was first published.
 func readOrigin(top jsonObject, m *broker.Message) error {
-	var at string
-	err := cmp.Or(top.get("message_id").text(&m.ID), top.get("source").text(&m.Source), top.get("message_time").text(&at))
-	if err != nil {
-		return err
-	}
-	if f := top.get("position"); !f.isNull() {
-		m.Position.Known = true
-		if err := f.integer(&m.Position.Offset); err != nil {
-			return err
-		}
-	}
-	if f := top.get("message_time"); !f.isNull() {
-		if m.Time, err = timestamp.ParseStrict(at); err != nil {
-			return f.errorf("%v", err)
-		}
-	}
-	return nil
+	m.Position.Known = !top.get("position").isNull()
+	return cmp.Or(top.get("message_id").text(&m.ID), top.get("source").text(&m.Source),
+		top.get("position").integer(&m.Position.Offset), top.get("message_time").time(&m.Time))
 }
 
 func readContent(f field, m *broker.Message) error {
@@ -147,8 +132,8 @@ func readContent(f field, m *broker.Message) error {
 
 func readHeaders(f field, m *broker.Message) error {
 	var list []json.RawMessage
-	if !f.isNull() && json.Unmarshal(f.raw, &list) != nil {
-		return f.errorf(`must be an array of {"name": ..., "value": ...}`)
+	if err := f.decode(&list, `an array of {"name": ..., "value": ...}`); err != nil {
+		return err
 	}
 	for i, raw := range list {
 		header, err := field{fmt.Sprintf("%s[%d]", f.path, i), raw}.object("name", "value")

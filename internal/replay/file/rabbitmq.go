@@ -122,7 +122,7 @@ func (d *dumpReader) readHeaderTable(f field, m *broker.Message) error {
 	for _, name := range slices.Sorted(maps.Keys(table)) {
 		m.Headers = append(m.Headers, broker.Header{Name: name, Value: amqpText(table[name])})
 	}
-	return nil
+	return f.checkEscapes()
 }
 
 // restoreNulls returns a header's value with nil for each "undefined", which the management API writes for null. As a text, that

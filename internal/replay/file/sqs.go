@@ -35,8 +35,8 @@ func (d *dumpReader) parseSQS(o jsonObject) (*broker.Message, error) {
 		return nil, err
 	}
 	var system map[string]string
-	if f := o.get("attributes"); !f.isNull() && json.Unmarshal(f.raw, &system) != nil {
-		return nil, f.errorf("must be an object of strings")
+	if err := o.get("attributes").decode(&system, "an object of strings"); err != nil {
+		return nil, err
 	}
 	if system["SentTimestamp"] == "" {
 		d.notes.Add("WARNING: the dump was made without --attribute-names All, so messages lack their time and their group.")
@@ -70,8 +70,8 @@ func readSQSBody(o jsonObject, m *broker.Message) error {
 
 func readSQSAttributes(f field, m *broker.Message) error {
 	var attributes map[string]json.RawMessage
-	if !f.isNull() && json.Unmarshal(f.raw, &attributes) != nil {
-		return f.errorf("is not a JSON object")
+	if err := f.decode(&attributes, "a JSON object"); err != nil {
+		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
 		h := broker.Header{Name: name}
