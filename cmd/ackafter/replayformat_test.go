@@ -143,6 +143,12 @@ func TestKeyFileNeverChangesAKey(t *testing.T) {
 			t.Errorf("%q: %+v", text, lines[0])
 		}
 	}
+	for _, position := range []string{`7`, `7.0`, `"7"`} {
+		lines, err := read(start + `"message_key":"a","position":` + position + "}")
+		if err != nil || len(lines) != 1 || lines[0].Position == nil || *lines[0].Position != 7 {
+			t.Errorf("position %s: %+v, %v", position, lines, err)
+		}
+	}
 	for fields, want := range map[string]string{
 		`"message_key":"a","message_key":"b"`:         "field message_key is repeated",
 		`"message_key":"a","meſſage_key":"b"`:         "field message_key is repeated",

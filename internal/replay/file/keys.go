@@ -78,23 +78,24 @@ func (l *KeyLine) decode(text []byte) error {
 	// encoding/json would take the last of two names that differ at most in case, and replace a lone surrogate.
 	whole := field{raw: text}
 	top, err := whole.object()
-	if err := cmp.Or(err, whole.checkEscapes(), top.get("handled_at").time(&l.HandledAt), top.get("message_time").time(&l.MessageTime)); err != nil {
+	if err := cmp.Or(err, whole.checkEscapes()); err != nil {
 		return err
 	}
 	err = json.Unmarshal(text, &struct {
 		*KeyLine
-		HandledAt   any `json:"handled_at"` // The times may be in a variant of RFC 3339.
-		MessageTime any `json:"message_time"`
+		// These are read below, in the forms that an export line may have.
+		HandledAt   json.RawMessage `json:"handled_at"`
+		MessageTime json.RawMessage `json:"message_time"`
+		Position    json.RawMessage `json:"position"`
 	}{KeyLine: l})
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		name := strings.TrimPrefix(wrong.Field, "KeyLine.")
-		if name == "position" {
-			return top.get(name).errorf("must be a whole number")
-		}
-		return top.get(name).errorf("must be a string")
+		return top.get(strings.TrimPrefix(wrong.Field, "KeyLine.")).errorf("must be a string")
+	}
+	if !top.get("position").isNull() {
+		l.Position = new(int64)
 	}
 	l.BodySum = strings.ToLower(l.BodySum)
-	return err
+	return cmp.Or(err, top.get("handled_at").time(&l.HandledAt), top.get("message_time").time(&l.MessageTime), top.get("position").integer(l.Position))
 }
 
 var (
