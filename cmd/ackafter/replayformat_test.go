@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/text/encoding/unicode"
 
@@ -25,6 +26,34 @@ func replayFile(t *testing.T, text string) string {
 	return "file:" + path
 }
 
+func inUTF16(t *testing.T, order unicode.Endianness, mark unicode.BOMPolicy, text string) string {
+	t.Helper()
+	encoded, err := unicode.UTF16(order, mark).NewEncoder().String(text)
+	stopOn(t, err)
+	return encoded
+}
+
+func TestReplayNamesAWrongEncoding(t *testing.T) {
+	t.Parallel()
+	for _, line := range []string{`{"content":{"body":{"text":"é"}}}`, rpkRecord, rabbitGet, sqsReceived("é")} {
+		text := line + "\n" + strings.Replace(line, "é", "ë", 1) + "\n"
+		marked := inUTF16(t, unicode.LittleEndian, unicode.UseBOM, text)
+		for encoded, want := range map[string][]string{
+			inUTF16(t, unicode.LittleEndian, unicode.IgnoreBOM, text): {"line 1", "UTF-16 without a byte order mark", "iconv"},
+			inUTF16(t, unicode.BigEndian, unicode.IgnoreBOM, text):    {"line 1", "UTF-16 without a byte order mark", "iconv"},
+			strings.Replace(text, "ë", "\xeb", 1):                     {"line 2", "Windows-1252", "iconv"},
+			"\ufeff" + strings.Replace(text, "ë", "\xeb", 1):          {"line 2", "Windows-1252", "iconv"},
+			strings.Replace(marked, "\xeb\x00", "\x00\xd8", 1):        {"line 2", "not valid UTF-16"},
+		} {
+			saved, o := saveRange(t, replayFile(t, encoded))
+			o.expect(t, exitFailure, want...)
+			if len(saved) > 0 {
+				t.Errorf("%q: messages were saved", encoded)
+			}
+		}
+	}
+}
+
 func TestReplayFileVariants(t *testing.T) {
 	t.Parallel()
 	const body = `{"id":"Zoë"}`
@@ -32,13 +61,7 @@ func TestReplayFileVariants(t *testing.T) {
 	files := []string{clean, "\ufeff" + clean, strings.ReplaceAll(clean, "\n", "\r\n\r\n"), strings.Replace(clean, "T08:00:01Z", " 09:00:01+0100", 1)}
 	files = append(files, strings.Replace(clean, `"position":1`, `"position":1.0`, 1), strings.Replace(clean, `"position":1`, `"position":"1"`, 1))
 	for _, order := range []unicode.Endianness{unicode.LittleEndian, unicode.BigEndian} {
-		for _, bom := range []unicode.BOMPolicy{unicode.UseBOM, unicode.IgnoreBOM} {
-			text, err := unicode.UTF16(order, bom).NewEncoder().String(clean)
-			if err != nil {
-				t.Fatal(err)
-			}
-			files = append(files, text)
-		}
+		files = append(files, inUTF16(t, order, unicode.UseBOM, clean))
 	}
 	term := &terminal{t: t}
 	cluster, brokers := fakeKafka(t)
@@ -96,6 +119,51 @@ func TestReplayFileIsCheckedBeforePublishing(t *testing.T) {
 	term.run("replay", "run", replayFile(t, `{"content":{"broker_key":null,"value":null}}`), "--to", "kafka:copies", brokers).lacks(t, "--plain-bodies")
 	if copies := readCopies(t, cluster); len(copies) > 0 {
 		t.Errorf("%d messages were published", len(copies))
+	}
+}
+
+func TestKeyFileNeverChangesAKey(t *testing.T) {
+	t.Parallel()
+	const start = `{"consumer":"billing","handled_at":"2026-01-01 01:00:00+01",`
+	read := func(text string) (lines []file.KeyLine, err error) {
+		err = file.ReadKeys(strings.NewReader(text), func(line file.KeyLine) error {
+			lines = append(lines, line)
+			return nil
+		})
+		return lines, err
+	}
+	clean := start + `"Tenant":"Zoë","message_key":"\ufffd\ud83d\ude00\\ud800","of_a_later_release":{}}` + "\r\n"
+	want := file.KeyLine{Consumer: "billing", Tenant: "Zoë", MessageKey: "\ufffd😀\\ud800", Number: 1}
+	for _, text := range []string{clean, "\ufeff" + clean, inUTF16(t, unicode.BigEndian, unicode.UseBOM, clean)} {
+		lines, err := read(text)
+		if err != nil || len(lines) != 1 || !lines[0].HandledAt.Equal(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)) {
+			t.Fatalf("%q: %+v, %v", text, lines, err)
+		}
+		if want.HandledAt = lines[0].HandledAt; lines[0] != want {
+			t.Errorf("%q: %+v", text, lines[0])
+		}
+	}
+	for _, position := range []string{`7`, `7.0`, `"7"`} {
+		lines, err := read(start + `"message_key":"a","position":` + position + "}")
+		if err != nil || len(lines) != 1 || lines[0].Position == nil || *lines[0].Position != 7 {
+			t.Errorf("position %s: %+v, %v", position, lines, err)
+		}
+	}
+	for fields, want := range map[string]string{
+		`"message_key":"a","message_key":"b"`:         "field message_key is repeated",
+		`"message_key":"a","meſſage_key":"b"`:         "field message_key is repeated",
+		`"message_key":"a","tenant":"a","TENANT":"b"`: "field tenant is repeated",
+		`"message_key":"\ud800"`:                      "lone surrogate",
+		`"message_key":"a","tenant":"\udc00"`:         "lone surrogate",
+		`"message_key":"Zo` + "\xeb" + `"`:            "not UTF-8",
+		`"message_key":"a","tenant":7`:                "field tenant must be a string",
+		`"message_key":"a","position":1.5`:            "field position must be a whole number",
+		`"message_key":"a\u0000"`:                     "NUL",
+		`"key":"a"`:                                   "field message_key is missing",
+	} {
+		if _, err := read(clean + start + fields + "}"); err == nil || !strings.HasPrefix(err.Error(), "line 2: ") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v; want %q", fields, err, want)
+		}
 	}
 }
 
