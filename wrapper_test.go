@@ -43,6 +43,13 @@ func newWrappedStore(t *testing.T) (*countingStore[*sql.Tx], *sql.DB) {
 	return &countingStore[*sql.Tx]{Store: store}, db
 }
 
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func doNothing[Tx any](context.Context, Tx, *inbox.Message) error { return nil }
 
 func TestWrapperDeduplicatesAndObeysAPause(t *testing.T) {

@@ -77,10 +77,6 @@ func TestCheckConfig(t *testing.T) {
 			t.Errorf("%+v: %v, %v", cfg, found, err)
 		}
 	}
-	plain := struct{ inbox.Store[*fakeTx] }{newFakeStore()}
-	if found, err := checked(t, plain, nil); err != nil || !slices.Equal(codesOf(found), []string{"store_wrapper", "parking_store"}) {
-		t.Errorf("a store that is no Parker: %v, %v", found, err)
-	}
 }
 
 func TestCheckStore(t *testing.T) {

@@ -395,8 +395,8 @@ func TestParkWithoutTransaction(t *testing.T) {
 	}
 }
 
-// Without a Parker failed messages wait in their lanes.
-func TestStoreWithoutParker(t *testing.T) {
+// With a negative Hold, failed messages wait in their lanes.
+func TestLongDelaysWithoutParking(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -408,8 +408,8 @@ func TestStoreWithoutParker(t *testing.T) {
 			return nil
 		})
 		r.startBulk(func(c *inbox.Config) (*inbox.Consumer[*fakeTx], error) {
-			return inbox.New(inbox.Store[*fakeTx](noParker{r.store}), "billing", keyfunc.JSON("id"), h, c)
-		}, nil)
+			return inbox.New(r.store, "billing", keyfunc.JSON("id"), h, c)
+		}, &inbox.Config{Parking: inbox.Parking{Hold: -1}})
 		<-time.After(200 * time.Minute)
 		if len(r.store.all()) != 0 || len(r.effects()) != 0 {
 			t.Errorf("%d parked, effects %v", len(r.store.all()), r.effects())

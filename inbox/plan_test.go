@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -281,16 +280,6 @@ func TestPlanErrors(t *testing.T) {
 		_, err := newPlannerOver(t, s, &inbox.Config{ReplacesKey: "json:orderId;v1"}).Plan(t.Context(), range3(), nil)
 		if err != nil || s.consumer["billing"] != "json:orderId;v1" {
 			t.Errorf("%v, stored %q", err, s.consumer["billing"])
-		}
-	})
-	t.Run("store", func(t *testing.T) {
-		t.Parallel()
-		c, err := inbox.New(newFakeStore(), "billing", keyfunc.JSON("id"), write, &inbox.Config{Logger: testenv.Logger(t)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.Plan(t.Context(), range3(), nil); !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "driver.Peeker") {
-			t.Error(err)
 		}
 	})
 	t.Run("nil source", func(t *testing.T) {

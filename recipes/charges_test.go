@@ -201,7 +201,7 @@ func chargeOrders[Tx any](t *testing.T, b billingDB, store inbox.Store[Tx], cfg 
 
 func TestUseItWithPage(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "../docs/use-it-with.md", "../internal/handling/abilities/wrapper_test.go",
+	testenv.RequireDocCode(t, "../docs/use-it-with.md", "../wrapper_test.go",
 		"differential/joined_test.go", "differential/repositories_test.go", "franz_test.go", "moving/after/repository.go")
 	testenv.RequireDocCode(t, "README.md", "differential/joined_test.go", "differential/repositories_test.go", "sqlc_test.go", "gorm_test.go")
 }

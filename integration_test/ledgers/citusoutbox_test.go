@@ -52,11 +52,7 @@ func TestCitusOutboxIDsOutliveACrash(t *testing.T) { //nolint:paralleltest // It
 	})
 }
 
-type schedulingStore[Tx any] interface {
-	inbox.Store[Tx]
-}
-
-func checkIDsAfterCrashes[Tx any](c *citusCluster, store schedulingStore[Tx], transact func(context.Context, func(Tx) error) error) {
+func checkIDsAfterCrashes[Tx any](c *citusCluster, store inbox.Store[Tx], transact func(context.Context, func(Tx) error) error) {
 	ctx := c.Context()
 	add := func(tenant string, dueIn time.Duration) {
 		row := driver.OutboxRecord{Key: driver.Key{Tenant: tenant}, Destination: "out", Message: broker.Message{ID: tenant}}

@@ -26,25 +26,10 @@ var (
 	payload = []byte("{}")
 )
 
-type store[Tx any] interface {
-	driver.Store[Tx]
-	driver.Leaser[Tx]
-	inbox.Store[Tx]
-	driver.Parker
-	driver.Peeker
-	driver.Copier
-	driver.CrashCounter
-	driver.ReplayRecorder
-	driver.Purger
-	driver.Pauser
-	driver.InstanceRecorder
-	inbox.Store[Tx]
-}
-
 // workload sends every statement that runs for each message, or periodically.
 type workload[Tx any] struct {
 	*testing.T
-	store store[Tx]
+	store inbox.Store[Tx]
 	// check follows each call of the store.
 	check func()
 	keys  int
