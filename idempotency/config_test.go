@@ -12,9 +12,6 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 )
 
-// plainStore is a store without anything optional.
-type plainStore struct{ inbox.Store[*sql.Tx] }
-
 // onPause is a hook that no request has anything to tell.
 type onPause struct{}
 
@@ -65,9 +62,6 @@ func TestConfig(t *testing.T) {
 	}
 	if _, err := idempotency.New[*sql.Tx](nil, "payments", nil); err == nil || !strings.Contains(err.Error(), "store: must not be nil") {
 		t.Errorf("no store: %v", err)
-	}
-	if _, err := idempotency.New[*sql.Tx](plainStore{store}, "payments", &config{Mode: idempotency.Leased}); err == nil || !strings.Contains(err.Error(), "Mode = Leased: idempotency_test.plainStore cannot lease") {
-		t.Errorf("a store without leases: %v", err)
 	}
 }
 

@@ -94,11 +94,16 @@ func (m *Middleware[Tx]) refuse(e *exchange, p *problem, err error) {
 // differ, if they are known, and never a value.
 func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
 	detail := "The first request is unaffected. Use a new key for a different request."
-	d, named := fingerprint.Compare(first.fingerprint, e.fingerprintFor(first), &broker.Message{Body: e.body.memory})
+	stored, own := first.fingerprint, e.claim.Fingerprint
+	storedBody, hasSameQuery := e.bodyFingerprint(first)
+	if hasSameQuery {
+		stored, own = storedBody, e.bodySum
+	}
+	d, named := fingerprint.Compare(stored, own, &broker.Message{Body: e.body.memory})
 	switch {
 	case named && e.body.sum == nil:
 		detail += " Fields that differ: " + d.String() + "."
-	case !first.inQueryRow:
+	case !hasSameQuery:
 		detail += " The query or the body differs."
 	}
 	return newProblem(m.cfg.Conflict, CodeConflict, "Idempotency key reused with a different request", detail)

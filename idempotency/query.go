@@ -1,6 +1,7 @@
 package idempotency
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -14,12 +15,9 @@ import (
 
 // The query of a request counts like its body: it is part of the fingerprint, not of the key.
 //
-// The first release put the raw query into the key: KEY|POST|/path|query. That row is called the query
-// row here. A request with a query continues under its query row if one exists, so that stored
-// responses and unfinished pipelines carry over. Otherwise it writes one together with its response, so
-// that instances of the first release replay it during a rolling upgrade or after a rollback. They
-// cannot see an unfinished request. Only one release commits the writes of Middleware.Tx, but each runs
-// its own pipeline steps; the upgrade steps in docs/upgrading.md state that limit.
+// Release 0.1.0 stored the raw query in the key, as KEY|POST|/path|query, and releases up to 0.8.0 added such a row beside the
+// request's own. That stored format is called the query row here. Nothing writes one any more, but a request continues under
+// its query row if one exists, so that stored responses and unfinished pipelines carry over.
 
 // canonicalQuery sorts the parameters by name and normalizes their escapes. Values of one name keep
 // their order. A query that does not parse is returned as it is.
@@ -62,27 +60,14 @@ func (w *work[Tx]) chooseClaim(ctx context.Context) (*driver.Claim, error) {
 // inQueryRow reports whether chooseClaim has chosen the query row.
 func (w *work[Tx]) inQueryRow() bool { return w.claimed == w.exchange.queryRow }
 
-// writeQueryRow stores the encoded response in the query row, in the open transaction. The error wraps
-// inbox.ErrInFlight if an instance of the first release has taken that row meanwhile.
-func (w *work[Tx]) writeQueryRow(ctx context.Context, response []byte) error {
-	c := w.exchange.queryRow
-	if c == nil || w.inQueryRow() {
-		return nil
+// bodyFingerprint returns the fingerprint of the body of r's request, if that request had the same query as e.
+func (e *exchange) bodyFingerprint(r *record) (sum []byte, hasSameQuery bool) {
+	switch {
+	case r.inQueryRow:
+		return r.fingerprint, true
+	case r.response == nil || r.response.BodyFingerprint == nil:
+		return nil, false
 	}
-	tx, err := w.batch.Start(ctx, 0)
-	if err != nil {
-		return err
-	}
-	same := func(claim *driver.Claim) { *claim = *c }
-	entry, err := w.middleware.store.Claim(ctx, tx, c.Consumer, c.MessageKey, same)
-	if err != nil {
-		return err
-	}
-	if !entry.Claimed() {
-		return fmt.Errorf("an instance of an older release has answered the request: %w", inbox.ErrInFlight)
-	}
-	if err := w.middleware.store.SaveResult(ctx, tx, c.Consumer, c.MessageKey, response, same); err != nil {
-		return err
-	}
-	return w.batch.Finish(ctx, 0, true, response)
+	sum = r.response.BodyFingerprint
+	return sum, bytes.Equal(withQuery(e.query, sum), r.fingerprint)
 }

@@ -1,6 +1,8 @@
 package idempotency_test
 
 import (
+	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -62,13 +64,34 @@ func TestQueryCountsLikeTheBody(t *testing.T) {
 
 func TestSameQueryOtherBody(t *testing.T) {
 	t.Parallel()
+	inModes(t, func(t *testing.T, mode idempotency.Mode) {
+		s := newShop(t, &idempotency.Config{Mode: mode}, nil)
+		s.payAt("/payments?a=1&b=2", `{"amount":1}`)
+		for query, want := range map[string]string{"a=1&b=2": "changed: amount", "b=2&a=1": "changed: amount", "a=2": "The query or the body differs"} {
+			if detail := wantProblem(t, s.payAt("/payments?"+query, `{"amount":2}`), 409, idempotency.CodeConflict); !strings.Contains(detail, want) {
+				t.Errorf("?%s: %s", query, detail)
+			}
+		}
+		s.want(1, 1)
+	})
+}
+
+// The request has one row, whose key lacks the query. The row is a stored format.
+func TestStoredRequestWithAQuery(t *testing.T) {
+	t.Parallel()
 	s := newShop(t, nil, nil)
-	s.payAt("/payments?a=1&b=2", `{"amount":1}`)
-	if detail := wantProblem(t, s.payAt("/payments?a=1&b=2", `{"amount":2}`), 409, idempotency.CodeConflict); !strings.Contains(detail, "changed: amount") {
-		t.Errorf("detail: %s", detail)
+	s.payAt("/payments?b=2&a=1", "{}")
+	if _, err := s.store.Lookup(t.Context(), releasedClaim(t, "b=2&a=1").Key); !errors.Is(err, inbox.ErrNotFound) {
+		t.Errorf("a row with the query in its key: %v", err)
 	}
-	wantProblem(t, s.payAt("/payments?b=2&a=1", `{"amount":2}`), 409, idempotency.CodeConflict)
-	s.want(1, 1)
+	row, err := s.store.Lookup(t.Context(), inbox.Key{Consumer: "payments", MessageKey: "k|POST|/payments"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const wantFingerprint, wantField = "a1a1aa9e99ce36e82db98ffd74d19b1e44802f76be721c94b79c76b7a5f6b16e", `"request_body_fingerprint":"AU10RAwyxPrVwo67bPQHp9NDP7166Qz/ZjVNk1OyALW3"`
+	if got := fmt.Sprintf("%x", row.Fingerprint); got != wantFingerprint || !strings.Contains(string(row.Result), wantField) {
+		t.Errorf("fingerprint %s, result %s", got, row.Result)
+	}
 }
 
 // A refused request leaves the key free for a corrected query, and a decision is stored.
@@ -104,8 +127,8 @@ func releasedClaim(t *testing.T, query string) driver.Claim {
 	return claim
 }
 
-// answerAsReleased stores body as the first release would, and returns what the claim found.
-func (s *shop) answerAsReleased(query, body string) inbox.Entry {
+// answerAsReleased stores body as the first release would.
+func (s *shop) answerAsReleased(query, body string) {
 	s.t.Helper()
 	ctx := s.t.Context()
 	batch, err := s.store.Begin(ctx, []driver.Claim{releasedClaim(s.t, query)}, driver.BeginOptions{LockTimeout: time.Minute})
@@ -122,7 +145,6 @@ func (s *shop) answerAsReleased(query, body string) inbox.Entry {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return entry
 }
 
 func TestQueryRowsOfTheFirstRelease(t *testing.T) {
@@ -138,28 +160,6 @@ func TestQueryRowsOfTheFirstRelease(t *testing.T) {
 		wantProblem(t, s.payAt("/payments?b=3", `{"amount":2}`), 409, idempotency.CodeConflict)
 		s.want(1, 1)
 	})
-}
-
-func TestFirstReleaseReplaysNewAnswers(t *testing.T) {
-	t.Parallel()
-	inModes(t, func(t *testing.T, mode idempotency.Mode) {
-		s := newShop(t, &idempotency.Config{Mode: mode}, nil)
-		s.payAt("/payments?b=2&a=1", "{}")
-		if entry := s.answerAsReleased("b=2&a=1", "twice"); entry.Outcome != inbox.Replay || !strings.Contains(string(entry.Stored.Result), "charge 1") {
-			t.Errorf("the first release finds %+v", entry)
-		}
-	})
-}
-
-func TestFirstReleaseAnswersMeanwhile(t *testing.T) {
-	t.Parallel()
-	s := newShop(t, &idempotency.Config{Mode: idempotency.Leased}, nil)
-	s.front = s.keys.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		s.answerAsReleased("a=1", "old") //nolint:contextcheck // It stands for another process.
-		s.charge(w, r)
-	}))
-	wantReplay(t, s.payAt("/payments?a=1", "{}"), "old")
-	s.want(1, 0)
 }
 
 func TestRequestKeyWithQuery(t *testing.T) {

@@ -31,6 +31,8 @@ type exchange struct {
 	claim   driver.Claim
 	message *broker.Message
 
+	query    string        // in its canonical form
+	bodySum  []byte        // the fingerprint of the body alone
 	queryRow *driver.Claim // see query.go; nil without a query or a key
 	scope    string        // the message key with the canonical query, for RequestKey
 
@@ -149,21 +151,21 @@ func (m *Middleware[Tx]) makeClaims(e *exchange, tenant string) (err error) {
 		claim.Retention = retention
 		return claim, err
 	}
-	query := canonicalQuery(rawQuery)
-	bodySum := m.fingerprint(e.r.Header.Get("Content-Type"), e.body)
-	if e.claim, err = newClaim("", withQuery(query, bodySum)); err != nil {
+	e.query = canonicalQuery(rawQuery)
+	e.bodySum = m.fingerprint(e.r.Header.Get("Content-Type"), e.body)
+	if e.claim, err = newClaim("", withQuery(e.query, e.bodySum)); err != nil {
 		return err
 	}
 	e.scope = e.claim.MessageKey
 	if rawQuery == "" || e.sentKey == "" {
 		return nil
 	}
-	row, err := newClaim(rawQuery, bodySum)
+	row, err := newClaim(rawQuery, e.bodySum)
 	if err != nil {
 		return err
 	}
 	e.queryRow = &row
-	e.scope, err = messageKey(key, e.r.Method, path, query)
+	e.scope, err = messageKey(key, e.r.Method, path, e.query)
 	return err
 }
 
@@ -178,7 +180,7 @@ func (e *exchange) lockKey() inbox.Key {
 // fingerprintFor returns the request's fingerprint in the form that the row of r holds.
 func (e *exchange) fingerprintFor(r *record) []byte {
 	if r.inQueryRow {
-		return e.queryRow.Fingerprint
+		return e.bodySum
 	}
 	return e.claim.Fingerprint
 }

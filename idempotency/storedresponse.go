@@ -15,19 +15,22 @@ import (
 type storedResponse struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header,omitempty"`
-	// Legacy holds the headers that are not valid UTF-8, which JSON would change.
-	Legacy map[string][][]byte `json:"header_base64,omitempty"`
-	Text   string              `json:"body,omitempty"`
-	Bytes  []byte              `json:"base64,omitempty"`
+	// BinaryHeader holds the headers that are not valid UTF-8, which JSON would change.
+	BinaryHeader map[string][][]byte `json:"header_base64,omitempty"`
+	Text         string              `json:"body,omitempty"`
+	Bytes        []byte              `json:"base64,omitempty"`
 	// NotKept means that the body was streamed and is not stored.
 	NotKept bool `json:"not_kept,omitempty"`
-	// Trailer and BinaryTrailer are like Header and Legacy. Older releases ignore them.
+	// Trailer and BinaryTrailer are like Header and BinaryHeader.
 	Trailer       http.Header         `json:"trailer,omitempty"`
 	BinaryTrailer map[string][][]byte `json:"trailer_base64,omitempty"`
+	// BodyFingerprint is that of the request's body, if the request had a query. The row's fingerprint then covers
+	// both, and cannot name the fields that differ in a conflict.
+	BodyFingerprint []byte `json:"request_body_fingerprint,omitempty"`
 }
 
 func newStoredResponse(status int, header http.Header, body []byte) *storedResponse {
-	a := &storedResponse{Status: status, Header: header, Legacy: extractBinary(header)}
+	a := &storedResponse{Status: status, Header: header, BinaryHeader: extractBinary(header)}
 	if utf8.Valid(body) {
 		a.Text = string(body)
 	} else {
@@ -82,7 +85,7 @@ func decodeResponse(stored []byte) (*storedResponse, error) {
 // replay sends the stored response with HeaderReplayed.
 func (a *storedResponse) replay(w http.ResponseWriter, docs string) {
 	h := w.Header()
-	restoreFields(h, a.Header, a.Legacy)
+	restoreFields(h, a.Header, a.BinaryHeader)
 	h.Set(HeaderReplayed, "true")
 	body := a.Bytes
 	if body == nil {

@@ -197,11 +197,10 @@ func (w *work[Tx]) end(ctx context.Context) (*record, error) {
 
 // store commits the key and the response, and the handler's writes unless they were rolled back.
 func (w *work[Tx]) store(ctx context.Context, a *storedResponse) (*record, error) {
-	encoded := a.encode()
-	if err := w.batch.Finish(ctx, 0, true, encoded); err != nil {
-		return nil, err
+	if e := w.exchange; e.query != "" && !w.inQueryRow() {
+		a.BodyFingerprint = e.bodySum
 	}
-	if err := w.writeQueryRow(ctx, encoded); err != nil {
+	if err := w.batch.Finish(ctx, 0, true, a.encode()); err != nil {
 		return nil, err
 	}
 	if err := w.batch.Commit(ctx); err != nil {
