@@ -198,6 +198,23 @@ func (s *fakeStore) change(ids []int64, to func(*driver.ParkedRecord) bool) int 
 	return n
 }
 
+// ListParked obeys only the consumer, the key, the state and the failure.
+func (s *fakeStore) ListParked(_ context.Context, f driver.ParkedFilter) ([]driver.ParkedRecord, error) {
+	matches := func(want, got string) bool { return want == "" || want == got }
+	return slices.DeleteFunc(s.all(), func(r driver.ParkedRecord) bool {
+		return !matches(f.Consumer, r.Consumer) || !matches(f.MessageKey, r.MessageKey) || !matches(string(f.State), string(r.State)) || !matches(f.Failure, r.Failure)
+	}), nil
+}
+
+// GroupParked makes a group of each row.
+func (s *fakeStore) GroupParked(ctx context.Context, f driver.ParkedFilter) (groups []driver.ParkedGroup, err error) {
+	rows, err := s.ListParked(ctx, f)
+	for _, r := range rows {
+		groups = append(groups, driver.ParkedGroup{Failure: r.Failure, Consumer: r.Consumer, State: r.State, Reason: r.Reason, Error: r.Error, Count: 1})
+	}
+	return groups, err
+}
+
 // all returns the parked rows.
 func (s *fakeStore) all() []driver.ParkedRecord {
 	s.mu.Lock()

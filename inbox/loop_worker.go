@@ -116,7 +116,7 @@ func (r *runner[Tx]) transact(ctx context.Context, tx *transaction[Tx]) *txError
 		}
 	case err != nil:
 		return &txError{stage: stageBegin, err: err, timedOut: errors.Is(err, context.DeadlineExceeded)}
-	case tx.db != nil:
+	case tx.db != nil && !tx.admission.denied: // A commit without work does not show that an outage has ended.
 		r.consumer.gate.Committed()
 	}
 	return nil

@@ -7,13 +7,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 var (
-	_ inbox.Store[pgx.Tx] = (*Store)(nil)
+	_ driver.Store[pgx.Tx] = (*Store)(nil)
 )
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.

@@ -6,13 +6,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 var (
-	_ inbox.Store[*sql.Tx] = (*Store)(nil)
+	_ driver.Store[*sql.Tx] = (*Store)(nil)
 )
 
 // AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
