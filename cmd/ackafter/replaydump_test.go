@@ -15,6 +15,7 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/ackafter/ackafter/broker"
@@ -131,20 +132,25 @@ func TestReplayReadsDumps(t *testing.T) {
 }
 
 // Windows PowerShell decodes a program's output in the console's code page, and writes it as UTF-16.
-func TestReplayWarnsOfUTF16(t *testing.T) {
+func TestReplayRefusesMisdecodedFiles(t *testing.T) {
 	t.Parallel()
-	for _, line := range []string{kcatRecord, rpkRecord, `{"content":{"body":{"text":"secret é"}}}`} {
-		for _, text := range []string{"é", "├⌐"} { // The second is the first in code page 437.
-			plain := strings.Replace(line, "é", text, 1)
-			saved, o := saveRange(t, replayFile(t, inUTF16(t, unicode.LittleEndian, unicode.UseBOM, plain)))
-			o.expect(t, exitOK, "saved 1 message", "WARNING", "PowerShell")
-			if len(saved) != 1 || string(saved[0].Body) != "secret "+text {
-				t.Errorf("%q: saved %+v", plain, saved)
-			}
-			_, o = saveRange(t, replayFile(t, plain))
+	wide := func(text string) string {
+		encoded, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
+		noError(t, err)
+		return replayFile(t, encoded)
+	}
+	for _, line := range []string{kcatRecord, rpkRecord, `{"content":{"body":{"text":"Größe é"}}}`} {
+		for _, page := range []*charmap.Charmap{charmap.CodePage437, charmap.CodePage850} {
+			misdecoded, err := page.NewDecoder().String(line)
+			noError(t, err)
+			_, o := saveRange(t, wide(misdecoded))
+			o.expect(t, exitFailure, "line 1", "code page")
+			// In UTF-8, such text comes from the producer.
+			_, o = saveRange(t, replayFile(t, misdecoded))
 			o.expect(t, exitOK, "saved 1 message")
-			o.lacks(t, "PowerShell")
 		}
+		_, o := saveRange(t, wide(line))
+		o.expect(t, exitOK, "saved 1 message")
 	}
 }
 

@@ -11,11 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-var (
-	_ driver.Store[pgx.Tx] = (*Store)(nil)
-)
-
-// AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
+// AddOutbox implements [driver.OutboxWriter]. Applications call Add of package outbox instead.
 func (s *Store) AddOutbox(ctx context.Context, tx pgx.Tx, rows []driver.OutboxRecord) error {
 	if tx == nil {
 		return errors.New("inboxpgx: add to the outbox: tx must not be nil")

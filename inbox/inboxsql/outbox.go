@@ -10,11 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-var (
-	_ driver.Store[*sql.Tx] = (*Store)(nil)
-)
-
-// AddOutbox implements [driver.OutboxStore]. Applications call Add of package outbox instead.
+// AddOutbox implements [driver.OutboxWriter]. Applications call Add of package outbox instead.
 func (s *Store) AddOutbox(ctx context.Context, tx *sql.Tx, rows []driver.OutboxRecord) error {
 	if tx == nil {
 		return errors.New("inboxsql: add to the outbox: tx must not be nil")

@@ -83,7 +83,7 @@ func sizeOfBytes(args []any) (size int) {
 	return size
 }
 
-// AddOutbox implements driver.OutboxStore.AddOutbox. run uses the caller's transaction.
+// AddOutbox implements driver.OutboxWriter.AddOutbox. run uses the caller's transaction.
 func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
 	inserts := insertAdded.statements(rows, func(r *driver.OutboxRecord) []any { return insertedArgs(r, column.Key(r.MessageKey)) })
 	return asSession(ctx, d, run, "inbox_outbox", inserts...)

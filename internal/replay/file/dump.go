@@ -122,6 +122,9 @@ func (d *dumpReader) envelope() ([]byte, jsonObject, error) {
 		if d.utf16 && bytes.ContainsRune(raw, utf8.RuneError) {
 			return nil, jsonObject{}, errNotUTF16
 		}
+		if d.utf16 && wasMisdecoded(raw) {
+			return nil, jsonObject{}, errCodePage
+		}
 		o, err := field{raw: raw}.object()
 		if err != nil || !isSQSResponse(o) {
 			return raw, o, err

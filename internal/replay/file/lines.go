@@ -8,6 +8,7 @@ import (
 	"io"
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
@@ -27,6 +28,8 @@ var (
 	errZeroByte = errors.New("holds a zero byte, as in UTF-16 without a byte order mark, UTF-32 or binary data: " +
 		"convert the file to UTF-8, for example with iconv -f UTF-16LE -t UTF-8")
 	errNotUTF16 = errors.New("is not valid UTF-16, or holds U+FFFD: write the file again as UTF-8")
+	errCodePage = errors.New(`was converted through a code page, as by ">" in Windows PowerShell, which has changed its characters: ` +
+		"write the file again from cmd.exe")
 )
 
 // lineReader reads the lines of a file that is UTF-8 or has a byte order mark.
@@ -78,6 +81,23 @@ func (r *lineReader) check(line []byte) ([]byte, error) {
 		return nil, errNotUTF8
 	case r.utf16 && bytes.ContainsRune(line, utf8.RuneError):
 		return nil, errNotUTF16
+	case r.utf16 && wasMisdecoded(line):
+		return nil, errCodePage
 	}
 	return line, nil
+}
+
+// wasMisdecoded reports whether text is UTF-8 that was read in a code page of the Windows console. Its keys would be new
+// ones, so handled messages would run again. The result only rejects a file, and never selects an encoding.
+// Hardly any other text is valid UTF-8 in such a code page, unless it is ASCII.
+func wasMisdecoded(text []byte) bool {
+	if isASCII := utf8.RuneCount(text) == len(text); isASCII {
+		return false
+	}
+	for _, page := range []*charmap.Charmap{charmap.CodePage437, charmap.CodePage850} {
+		if original, err := page.NewEncoder().Bytes(text); err == nil && utf8.Valid(original) {
+			return true
+		}
+	}
+	return false
 }

@@ -32,10 +32,6 @@ type Options struct {
 // NewReader recognises the format of a file. The Reader adds its warnings to notes.
 func NewReader(input io.Reader, o Options, notes *display.Notes) Reader {
 	lines := newLineReader(input)
-	if lines.utf16 {
-		notes.Add(`WARNING: the file is UTF-16. If ">" in Windows PowerShell wrote it, characters outside ASCII may have changed, ` +
-			"also in keys: write the file again from cmd.exe.")
-	}
 	isDump := lines.startsDump()
 	if isDump && !o.PlainBodies {
 		return &dumpReader{scanner: objectScanner{text: lines.text}, utf16: lines.utf16, queue: o.Queue, notes: notes}
