@@ -70,9 +70,9 @@ func TestLeasedKeyKeepsItsBody(t *testing.T) {
 		case row.bound && other.StatusCode != http.StatusConflict:
 			t.Errorf("%s: another body got %d, want 409", key, other.StatusCode)
 		case row.bound:
-			wantProblem(t, other, http.StatusConflict, idempotency.CodeConflict)
+			wantProblem(t, other, http.StatusConflict, "idempotency_key_reused")
 			otherQuery := s.send("POST", "/payments?amount=200", `{"amount":100}`, "Idempotency-Key", key)
-			wantProblem(t, otherQuery, http.StatusConflict, idempotency.CodeConflict)
+			wantProblem(t, otherQuery, http.StatusConflict, "idempotency_key_reused")
 			if same := s.pay(key, `{"amount":100}`); same.StatusCode != http.StatusCreated {
 				t.Errorf("%s: the first body got %d %s", key, same.StatusCode, same.body)
 			}
@@ -103,7 +103,7 @@ func TestAtomicFinishesTheKeyOfAFailedLeasedRequest(t *testing.T) {
 	s.failAttempt("k", status(503))
 	s.open(&idempotency.Config{Wait: -1, HandlerTimeout: -1, Workers: 1})
 	s.failAttempt("k", status(503))
-	wantProblem(t, s.pay("k", `{"amount":200}`), http.StatusConflict, idempotency.CodeConflict)
+	wantProblem(t, s.pay("k", `{"amount":200}`), http.StatusConflict, "idempotency_key_reused")
 	first := s.pay("k", `{"amount":100}`)
 	wantReplay(t, s.pay("k", `{"amount":100}`), first.body)
 	s.want(3, 1)

@@ -191,7 +191,7 @@ func TestRetryKey(t *testing.T) {
 		"attempts time out":       {"POST", script{hang}, time.Hour, true},
 		"caller's deadline":       {"POST", script{hang}, time.Second, true},
 		"gateway timeouts":        {"POST", script{status(504)}, time.Hour, true},
-		"still in progress":       {"POST", script{problemWithCode(202, idempotency.CodeInFlight)}, time.Hour, true},
+		"still in progress":       {"POST", script{problemWithCode(202, "request_in_progress")}, time.Hour, true},
 		"failure after redirects": {"POST", script{elsewhere, cut}, time.Hour, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {

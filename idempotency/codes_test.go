@@ -34,7 +34,7 @@ func TestTransportFollowsTheListOfCodes(t *testing.T) {
 	if want := strings.Count(string(page), "\n| `"); len(rows) != want || want == 0 {
 		t.Fatalf("%d of %d rows were read", len(rows), want)
 	}
-	configured := map[string][]int{idempotency.CodeConflict: {400, 422, 429}, idempotency.CodeInFlight: {202}}
+	configured := map[string][]int{"idempotency_key_reused": {400, 422, 429}, "request_in_progress": {202}}
 	for _, row := range rows {
 		code, retries := row[1], row[3] == "retry with the same key"
 		listed, _ := strconv.Atoi(row[2])

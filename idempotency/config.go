@@ -13,11 +13,11 @@ import (
 	"github.com/ackafter/ackafter/internal/primitives"
 )
 
-// DefaultRetention is how long keys are kept by default.
-const DefaultRetention = 24 * time.Hour
+// defaultRetention is how long keys are kept by default.
+const defaultRetention = 24 * time.Hour
 
-// MaxKey is the longest key that a client may send, in bytes.
-const MaxKey = 255
+// maxKey is the longest key that a client may send, in bytes.
+const maxKey = 255
 
 // HeaderKey is the default header of keys. HeaderReplayed is "true" in a replayed response.
 const (
@@ -126,7 +126,7 @@ type Config struct {
 	// MaxAnswer is the largest response body, in bytes, that is buffered until COMMIT and
 	// stored. A larger or flushed body is streamed, and only its end waits for COMMIT. If that
 	// COMMIT fails, the middleware cuts the connection. A retry of a streamed response gets
-	// its status and headers with CodeNotKept, but see StoreFlushed. Default 1 MiB. Negative
+	// its status and headers with the code answer_not_kept, but see StoreFlushed. Default 1 MiB. Negative
 	// is an error.
 	MaxAnswer int
 
@@ -205,7 +205,7 @@ func (c *Config) withDefaults(pool int) *Config {
 	if d.Header == "" {
 		d.Header = HeaderKey
 	}
-	d.Retention = number(d.Retention, DefaultRetention)
+	d.Retention = number(d.Retention, defaultRetention)
 	d.Wait = number(d.Wait, defaultWait)
 	d.HandlerTimeout = number(d.HandlerTimeout, defaultHandlerTimeout)
 	d.MaxRequest = number(d.MaxRequest, int64(defaultMaxRequest))

@@ -84,7 +84,7 @@ func TestInFlightStatus(t *testing.T) {
 	}()
 	<-started
 	busy := s.pay("k", "{}")
-	wantProblem(t, busy, http.StatusAccepted, idempotency.CodeInFlight)
+	wantProblem(t, busy, http.StatusAccepted, "request_in_progress")
 	if busy.Header.Get("Retry-After") != "1" {
 		t.Errorf("headers: %v", busy.Header)
 	}

@@ -31,7 +31,7 @@ func TestRetryAfterAnErasure(t *testing.T) {
 			t.Fatal(err)
 		}
 		retry := send(handler, "/orders?to=a", "", "Idempotency-Key", key)
-		if !strings.HasPrefix(retry, "410") || !strings.Contains(retry, idempotency.CodeNotKept) {
+		if !strings.HasPrefix(retry, "410") || !strings.Contains(retry, "answer_not_kept") {
 			t.Errorf("%s: the retry gets %s", key, retry)
 		}
 		if other := send(handler, "/orders?to=b", "", "Idempotency-Key", key); !strings.HasPrefix(other, "409") || runs != 1 {

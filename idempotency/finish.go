@@ -20,7 +20,7 @@ import (
 func (m *Middleware[Tx]) finish(e *exchange, end ending) {
 	switch {
 	case end.err != nil && e.streaming():
-		e.cause = CodeFailed
+		e.cause = codeFailed
 		m.fail(e, slog.LevelWarn, "idempotency: response aborted: the transaction was rolled back, or its outcome is unknown", end.err)
 		panic(http.ErrAbortHandler)
 	case end.problem != nil:
@@ -69,9 +69,9 @@ func breakResponse(w http.ResponseWriter, r *http.Request) {
 // problem reports a request whose response does not come from its handler.
 func (m *Middleware[Tx]) problem(e *exchange, end ending) {
 	switch end.problem.Code {
-	case CodeInFlight:
+	case codeInFlight:
 		m.fail(e, slog.LevelInfo, "idempotency: request is in progress elsewhere", end.err)
-	case CodeUnknown:
+	case codeUnknown:
 		m.warn(e, slog.LevelError, "idempotency: effects unknown: the handler ended the transaction", end.err)
 		event := m.event(e, inbox.Dead)
 		event.Attempt = 1
@@ -106,7 +106,7 @@ func (m *Middleware[Tx]) conflict(e *exchange, first *record) *problem {
 	case !hasSameQuery:
 		detail += " The query or the body differs."
 	}
-	return newProblem(m.cfg.Conflict, CodeConflict, "Idempotency key reused with a different request", detail)
+	return newProblem(m.cfg.Conflict, codeConflict, "Idempotency key reused with a different request", detail)
 }
 
 // maxAskAgain is the longest Retry-After. A request with a long lease may still finish soon.
@@ -118,7 +118,7 @@ func (m *Middleware[Tx]) inFlight(err error) ending {
 	if leased := (*inbox.LeasedError)(nil); errors.As(err, &leased) {
 		after = min(leased.Left, maxAskAgain)
 	}
-	return ending{err: err, problem: newProblem(m.cfg.InFlight, CodeInFlight, "Request in progress",
+	return ending{err: err, problem: newProblem(m.cfg.InFlight, codeInFlight, "Request in progress",
 		"Retry with the same key to get the response.").after(after)}
 }
 
@@ -128,10 +128,10 @@ func (m *Middleware[Tx]) failed(err error) ending {
 	case errors.Is(err, inbox.ErrCommitUnknown), errors.Is(err, inbox.ErrLeaseLost), errors.Is(err, inbox.ErrHandlerTimeout), errors.Is(err, errBusy),
 		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled),
 		errors.Is(err, inbox.ErrNoSchema), errors.Is(err, inbox.ErrSchemaVersion), m.store.Classify(err) != driver.ClassMessage:
-		return ending{err: err, problem: newProblem(http.StatusServiceUnavailable, CodeUnavailable, "Service temporarily unavailable",
+		return ending{err: err, problem: newProblem(http.StatusServiceUnavailable, codeUnavailable, "Service temporarily unavailable",
 			"Retry with the same key. The request will be processed only once.").after(time.Second)}
 	}
-	return ending{err: err, problem: newProblem(http.StatusInternalServerError, CodeFailed, "Request failed", "If you retry, use the same key.")}
+	return ending{err: err, problem: newProblem(http.StatusInternalServerError, codeFailed, "Request failed", "If you retry, use the same key.")}
 }
 
 // report logs a request's outcome and calls the hooks. first is the request whose response it got.

@@ -48,7 +48,7 @@ func TestChunkedBodyBehindReverseProxy(t *testing.T) {
 			if again, _ := fetch(t, server, "k"); row.stored {
 				wantReplay(t, again, body)
 			} else {
-				wantProblem(t, again, http.StatusCreated, idempotency.CodeNotKept)
+				wantProblem(t, again, http.StatusCreated, "answer_not_kept")
 			}
 			s.want(1, 1)
 		})
@@ -103,7 +103,7 @@ func TestClientLeavesDuringAFlushedBody(t *testing.T) {
 			if again := s.pay("k", "{}"); row.stored {
 				wantReplay(t, again, strings.Repeat("part", row.parts))
 			} else {
-				wantProblem(t, again, http.StatusCreated, idempotency.CodeNotKept)
+				wantProblem(t, again, http.StatusCreated, "answer_not_kept")
 			}
 			s.want(1, 1)
 		})

@@ -35,7 +35,7 @@ func readKey(h http.Header, name string) (key, rule string) {
 	switch {
 	case strings.Trim(key, " ") == "":
 		return "", "is empty"
-	case len(key) > MaxKey:
+	case len(key) > maxKey:
 		return "", "is longer than 255 bytes"
 	case !isPrintable(key):
 		return "", "contains characters other than visible ASCII"

@@ -30,7 +30,7 @@ func (m *Middleware[Tx]) count(e *exchange) {
 	switch e.cause {
 	case string(inbox.FirstAttempt):
 		r.Verdict = health.ResponseAccepted
-	case string(inbox.Replay), CodeInFlight, causeHandlerRefused:
+	case string(inbox.Replay), codeInFlight, causeHandlerRefused:
 		r.Verdict = health.ResponseNeutral
 	}
 	m.responses.Count(r)

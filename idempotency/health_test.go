@@ -44,7 +44,7 @@ func TestHealthCountsResponses(t *testing.T) {
 			}
 		}
 		want := map[string]int64{
-			"first_attempt": 20, "replay": 10, "handler_refused": 10, "handler_failed": 10, idempotency.CodeMissing: 10, idempotency.CodeConflict: 10,
+			"first_attempt": 20, "replay": 10, "handler_refused": 10, "handler_failed": 10, "idempotency_key_missing": 10, "idempotency_key_reused": 10,
 		}
 		if got := keys.Health().HTTP[0].Responses; !maps.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)

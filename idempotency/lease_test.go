@@ -68,7 +68,7 @@ func TestLeaseTakenOver(t *testing.T) {
 			first := pay(a)
 			one := <-calls
 			busy := ask(b, request(t, "k"))
-			wantProblem(t, busy, http.StatusConflict, idempotency.CodeInFlight)
+			wantProblem(t, busy, http.StatusConflict, "request_in_progress")
 			if after := busy.Header.Get("Retry-After"); after != "5" && after != "1" { // 1: as above.
 				t.Errorf("Retry-After %q", after)
 			}

@@ -65,7 +65,7 @@ func TestConflict(t *testing.T) {
 			t.Parallel()
 			s := newShop(t, want.cfg, nil)
 			s.pay("k", `{"amount":5,"card":"4242"}`)
-			detail := wantProblem(t, s.pay("k", `{"amount":7,"card":"4242"}`), want.status, idempotency.CodeConflict)
+			detail := wantProblem(t, s.pay("k", `{"amount":7,"card":"4242"}`), want.status, "idempotency_key_reused")
 			if !strings.Contains(detail, "changed: amount") || strings.Contains(detail, "4242") {
 				t.Errorf("detail: %s", detail)
 			}
@@ -81,11 +81,11 @@ func TestKeys(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil, nil)
 	for _, bad := range []string{"", " ", `""`, `"a`, `"a"b`, `"a"; x=1`, `"a\b"`, "a,b", `"a", "b"`, "a\x01b", "a\tb", "a\u00e9", strings.Repeat("k", 256)} {
-		wantProblem(t, s.pay(bad, "{}"), 400, idempotency.CodeInvalid)
+		wantProblem(t, s.pay(bad, "{}"), 400, "idempotency_key_invalid")
 	}
-	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "a", "Idempotency-Key", "a"), 400, idempotency.CodeInvalid)
-	wantProblem(t, s.send("POST", "/payments", "{}"), 400, idempotency.CodeMissing)
-	wantProblem(t, s.send("PATCH", "/payments", "{}"), 400, idempotency.CodeMissing)
+	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "a", "Idempotency-Key", "a"), 400, "idempotency_key_invalid")
+	wantProblem(t, s.send("POST", "/payments", "{}"), 400, "idempotency_key_missing")
+	wantProblem(t, s.send("PATCH", "/payments", "{}"), 400, "idempotency_key_missing")
 	s.want(0, 0)
 	for _, same := range []string{"a-1", `"a-1"`, " a-1 "} {
 		if got := s.pay(same, "{}").body; got != "charge 1" {
@@ -233,8 +233,8 @@ func TestScope(t *testing.T) {
 		}
 	}
 	s.want(9, 9)
-	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "k"), 403, idempotency.CodeTenant)
-	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "k", "Account", "bad"), 403, idempotency.CodeTenant)
+	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "k"), 403, "tenant_unknown")
+	wantProblem(t, s.send("POST", "/payments", "{}", "Idempotency-Key", "k", "Account", "bad"), 403, "tenant_unknown")
 	s.want(9, 9)
 }
 
@@ -383,7 +383,7 @@ func TestLargeBodyLeavesNoFile(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, &idempotency.Config{MaxRequest: 10}, nil)
-	wantProblem(t, s.pay("k", "12345678901"), 413, idempotency.CodeTooLarge)
+	wantProblem(t, s.pay("k", "12345678901"), 413, "body_too_large")
 	if r := s.pay("k", "1234567890"); r.StatusCode != 201 {
 		t.Errorf("%d", r.StatusCode)
 	}
@@ -478,9 +478,9 @@ func TestHandlerAndTransaction(t *testing.T) {
 			code   string
 			log    string
 		}{
-			{"a statement failed, answered with success", "insert into nowhere values (1)", 500, idempotency.CodeFailed, "nowhere"},
-			{"commit", "commit", 500, idempotency.CodeFailed, "refused"},
-			{"rollback", "rollback", 500, idempotency.CodeFailed, "refused"},
+			{"a statement failed, answered with success", "insert into nowhere values (1)", 500, "request_failed", "nowhere"},
+			{"commit", "commit", 500, "request_failed", "refused"},
+			{"rollback", "rollback", 500, "request_failed", "refused"},
 		} {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()
@@ -565,7 +565,7 @@ func TestHandlerTimeout(t *testing.T) {
 				_, err := s.keys.Tx(r.Context())
 				lost <- err
 			}
-			wantProblem(t, s.pay("k", "{}"), 503, idempotency.CodeUnavailable)
+			wantProblem(t, s.pay("k", "{}"), 503, "try_again")
 			if err := <-lost; !errors.Is(err, inbox.ErrHandlerTimeout) {
 				t.Errorf("Tx: %v", err)
 			}
@@ -606,7 +606,7 @@ func TestHandlerHangs(t *testing.T) {
 			}
 		}
 		close(end)
-		wantProblem(t, <-ended, 503, idempotency.CodeUnavailable)
+		wantProblem(t, <-ended, 503, "try_again")
 		if n := s.charges(); n != 2 {
 			t.Errorf("%d charges", n)
 		}
@@ -655,9 +655,9 @@ func TestFingerprint(t *testing.T) {
 	if got := s.pay("k", `{"sentAt":2,"amount":5}`).body; got != "charge 1" {
 		t.Errorf("only sentAt differs: %q", got)
 	}
-	wantProblem(t, s.pay("k", `{"amount":6}`), 409, idempotency.CodeConflict)
+	wantProblem(t, s.pay("k", `{"amount":6}`), 409, "idempotency_key_reused")
 	s.pay("form", "amount=5")
-	wantProblem(t, s.pay("form", "amount=6"), 409, idempotency.CodeConflict)
+	wantProblem(t, s.pay("form", "amount=6"), 409, "idempotency_key_reused")
 	s.want(2, 2)
 }
 
@@ -681,7 +681,7 @@ func TestForm(t *testing.T) {
 		if r := upload(key, file); r.Header.Get(idempotency.HeaderReplayed) != "true" {
 			t.Errorf("%d bytes, once more: %d %s", size, r.StatusCode, r.body)
 		}
-		wantProblem(t, upload(key, file+"y"), 409, idempotency.CodeConflict)
+		wantProblem(t, upload(key, file+"y"), 409, "idempotency_key_reused")
 	}
 	s.want(2, 2)
 }
@@ -694,7 +694,7 @@ func TestBodyConsumed(t *testing.T) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		inner.ServeHTTP(w, r)
 	})
-	wantProblem(t, s.pay("k", "{}"), 500, idempotency.CodeFailed)
+	wantProblem(t, s.pay("k", "{}"), 500, "request_failed")
 	s.want(0, 0)
 	if !strings.Contains(s.log.String(), "put the middleware outside of it") {
 		t.Errorf("log: %s", s.log)

@@ -25,7 +25,7 @@ func NaturalKey(w http.ResponseWriter, err error, location string) bool {
 	if location != "" {
 		w.Header().Set("Location", location)
 	}
-	p := newProblem(http.StatusConflict, CodeExists, "Resource already exists", "")
+	p := newProblem(http.StatusConflict, codeExists, "Resource already exists", "")
 	p.Existing = location
 	p.write(w, noDocs)
 	return true
@@ -42,7 +42,7 @@ func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	wanted := strings.Join(r.Header.Values("If-Match"), ",")
 	switch {
 	case strings.TrimSpace(wanted) == "":
-		newProblem(http.StatusPreconditionRequired, CodeVersionMissing, "Missing If-Match header",
+		newProblem(http.StatusPreconditionRequired, codeVersionMissing, "Missing If-Match header",
 			"Send the ETag of the resource in the If-Match header.").write(w, noDocs)
 		return false
 	case etag != "" && (strings.TrimSpace(wanted) == "*" || hasTag(wanted, etag)):
@@ -51,7 +51,7 @@ func IfMatch(w http.ResponseWriter, r *http.Request, etag string) bool {
 	if etag != "" {
 		w.Header().Set("ETag", etag)
 	}
-	newProblem(http.StatusPreconditionFailed, CodeVersion, "Resource has changed",
+	newProblem(http.StatusPreconditionFailed, codeVersion, "Resource has changed",
 		"Fetch the resource again. If it contains your change, an earlier attempt succeeded.").write(w, noDocs)
 	return false
 }

@@ -17,19 +17,19 @@ func TestIfMatch(t *testing.T) {
 		status int // 200: it goes on
 		code   string
 	}{
-		{nil, `"1"`, 428, idempotency.CodeVersionMissing},
-		{[]string{" "}, `"1"`, 428, idempotency.CodeVersionMissing},
+		{nil, `"1"`, 428, "version_missing"},
+		{[]string{" "}, `"1"`, 428, "version_missing"},
 		{[]string{`"1"`}, `"1"`, 200, ""},
 		{[]string{`"a,b", W/"1" ,"1"`}, `"1"`, 200, ""},
 		{[]string{`"0"`, `"1"`}, `"1"`, 200, ""},
 		{[]string{`*`}, `"1"`, 200, ""},
-		{[]string{`*`}, ``, 412, idempotency.CodeVersion},
-		{[]string{`"1"`}, ``, 412, idempotency.CodeVersion},
-		{[]string{`"1"`}, `"2"`, 412, idempotency.CodeVersion},
-		{[]string{`W/"1"`}, `"1"`, 412, idempotency.CodeVersion},
-		{[]string{`W/"1"`}, `W/"1"`, 412, idempotency.CodeVersion},
-		{[]string{`1`}, `"1"`, 412, idempotency.CodeVersion},
-		{[]string{`"1`}, `"1"`, 412, idempotency.CodeVersion},
+		{[]string{`*`}, ``, 412, "version_changed"},
+		{[]string{`"1"`}, ``, 412, "version_changed"},
+		{[]string{`"1"`}, `"2"`, 412, "version_changed"},
+		{[]string{`W/"1"`}, `"1"`, 412, "version_changed"},
+		{[]string{`W/"1"`}, `W/"1"`, 412, "version_changed"},
+		{[]string{`1`}, `"1"`, 412, "version_changed"},
+		{[]string{`"1`}, `"1"`, 412, "version_changed"},
 	} {
 		r := httptest.NewRequestWithContext(t.Context(), "PATCH", "/orders/1", nil)
 		r.Header["If-Match"] = c.header
@@ -67,7 +67,7 @@ func TestNaturalKey(t *testing.T) {
 		if got := r.Header.Get("Location"); got != "/charges/R-1" {
 			t.Errorf("Location %q", got)
 		}
-		wantProblem(t, r, 409, idempotency.CodeExists)
+		wantProblem(t, r, 409, "already_exists")
 	}
 	s.want(2, 2) // The first request's two rows, and none of the second.
 	w := httptest.NewRecorder()

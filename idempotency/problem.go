@@ -10,20 +10,20 @@ import (
 // Codes of the middleware's own responses, in the member "code" of their bodies
 // (application/problem+json, RFC 9457). They do not change between releases.
 const (
-	CodeMissing        = "idempotency_key_missing" // 400: the request needs a key
-	CodeInvalid        = "idempotency_key_invalid" // 400: the key cannot be used
-	CodeConflict       = "idempotency_key_reused"  // 409, 422 or 400: the key was used with another request
-	CodeInFlight       = "request_in_progress"     // 409 or 202, with Retry-After: the first request is in progress
-	CodeTenant         = "tenant_unknown"          // 403: the tenant is unknown
-	CodeBody           = "body_unreadable"         // 400: the body is incomplete
-	CodeTooLarge       = "body_too_large"          // 413: see Config.MaxRequest
-	CodeUnavailable    = "try_again"               // 503, with Retry-After: not handled, or unknown: retry with the same key
-	CodeFailed         = "request_failed"          // 500: rolled back
-	CodeUnknown        = "outcome_unknown"         // 500: the request's effects are unknown, and it does not run again
-	CodeExists         = "already_exists"          // 409, of NaturalKey
-	CodeVersionMissing = "version_missing"         // 428, of IfMatch
-	CodeVersion        = "version_changed"         // 412, of IfMatch
-	CodeNotKept        = "answer_not_kept"         // the first request's status: it was handled, but its response was too long to store; 410 if it was erased
+	codeMissing        = "idempotency_key_missing" // 400: the request needs a key
+	codeInvalid        = "idempotency_key_invalid" // 400: the key cannot be used
+	codeConflict       = "idempotency_key_reused"  // 409, 422 or 400: the key was used with another request
+	codeInFlight       = "request_in_progress"     // 409 or 202, with Retry-After: the first request is in progress
+	codeTenant         = "tenant_unknown"          // 403: the tenant is unknown
+	codeBody           = "body_unreadable"         // 400: the body is incomplete
+	codeTooLarge       = "body_too_large"          // 413: see Config.MaxRequest
+	codeUnavailable    = "try_again"               // 503, with Retry-After: not handled, or unknown: retry with the same key
+	codeFailed         = "request_failed"          // 500: rolled back
+	codeUnknown        = "outcome_unknown"         // 500: the request's effects are unknown, and it does not run again
+	codeExists         = "already_exists"          // 409, of NaturalKey
+	codeVersionMissing = "version_missing"         // 428, of IfMatch
+	codeVersion        = "version_changed"         // 412, of IfMatch
+	codeNotKept        = "answer_not_kept"         // the first request's status: it was handled, but its response was too long to store; 410 if it was erased
 )
 
 // problem is a response that does not come from a handler.

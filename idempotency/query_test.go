@@ -53,7 +53,7 @@ func TestQueryCountsLikeTheBody(t *testing.T) {
 			first := s.payAt(path+row.first, "{}")
 			if second := s.payAt(path+row.second, "{}"); row.same {
 				wantReplay(t, second, first.body)
-			} else if detail := wantProblem(t, second, 409, idempotency.CodeConflict); !strings.Contains(detail, "query") {
+			} else if detail := wantProblem(t, second, 409, "idempotency_key_reused"); !strings.Contains(detail, "query") {
 				t.Errorf("%q, then %q: %s", row.first, row.second, detail)
 			}
 			wantReplay(t, s.payAt(path+row.first, "{}"), first.body)
@@ -68,7 +68,7 @@ func TestSameQueryOtherBody(t *testing.T) {
 		s := newShop(t, &idempotency.Config{Mode: mode}, nil)
 		s.payAt("/payments?a=1&b=2", `{"amount":1}`)
 		for query, want := range map[string]string{"a=1&b=2": "changed: amount", "b=2&a=1": "changed: amount", "a=2": "The query or the body differs"} {
-			if detail := wantProblem(t, s.payAt("/payments?"+query, `{"amount":2}`), 409, idempotency.CodeConflict); !strings.Contains(detail, want) {
+			if detail := wantProblem(t, s.payAt("/payments?"+query, `{"amount":2}`), 409, "idempotency_key_reused"); !strings.Contains(detail, want) {
 				t.Errorf("?%s: %s", query, detail)
 			}
 		}
@@ -157,7 +157,7 @@ func TestQueryRowsOfTheFirstRelease(t *testing.T) {
 		wantReplay(t, s.payAt("/payments", "{}"), "charge 1")
 		wantReplay(t, s.payAt("/payments?b=2&a=1", "{}"), "old 1")
 		wantReplay(t, s.payAt("/payments?b=3", "{}"), "old 2")
-		wantProblem(t, s.payAt("/payments?b=3", `{"amount":2}`), 409, idempotency.CodeConflict)
+		wantProblem(t, s.payAt("/payments?b=3", `{"amount":2}`), 409, "idempotency_key_reused")
 		s.want(1, 1)
 	})
 }

@@ -97,10 +97,10 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	key, rule := readKey(e.r.Header, m.cfg.Header)
 	switch {
 	case rule != "":
-		return newProblem(http.StatusBadRequest, CodeInvalid, "Invalid idempotency key",
+		return newProblem(http.StatusBadRequest, codeInvalid, "Invalid idempotency key",
 			fmt.Sprintf("The header %s %s.", m.cfg.Header, rule)), errors.New("the key cannot be used")
 	case key == "" && !m.cfg.Optional && (e.r.Method == http.MethodPost || e.r.Method == http.MethodPatch):
-		return newProblem(http.StatusBadRequest, CodeMissing, "Missing idempotency key",
+		return newProblem(http.StatusBadRequest, codeMissing, "Missing idempotency key",
 			fmt.Sprintf("Send the header %s. Use a new key for each operation, and the same key for its retries.", m.cfg.Header)), errors.New("there is no key")
 	}
 	tenant := ""
@@ -110,7 +110,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 			err = errors.New("it is empty")
 		}
 		if err != nil {
-			return newProblem(http.StatusForbidden, CodeTenant, "Unknown tenant", ""), fmt.Errorf("tenant: %w", err)
+			return newProblem(http.StatusForbidden, codeTenant, "Unknown tenant", ""), fmt.Errorf("tenant: %w", err)
 		}
 		m.warnOfCredentials(e.r, tenant)
 	}
@@ -127,7 +127,7 @@ func (m *Middleware[Tx]) read(e *exchange) (*problem, error) {
 	}
 	e.sentKey = key
 	if err := m.makeClaims(e, tenant); err != nil {
-		return newProblem(http.StatusBadRequest, CodeInvalid, "Invalid idempotency key", "The path or the tenant of the request cannot be stored with the key."), err
+		return newProblem(http.StatusBadRequest, codeInvalid, "Invalid idempotency key", "The path or the tenant of the request cannot be stored with the key."), err
 	}
 	return nil, nil
 }
@@ -190,11 +190,11 @@ func bodyProblem(err error) *problem {
 	var local *localError
 	switch {
 	case errors.As(err, &long):
-		return newProblem(http.StatusRequestEntityTooLarge, CodeTooLarge, "Request body too large", fmt.Sprintf("The limit is %d bytes.", long.Limit))
+		return newProblem(http.StatusRequestEntityTooLarge, codeTooLarge, "Request body too large", fmt.Sprintf("The limit is %d bytes.", long.Limit))
 	case errors.Is(err, errConsumed), errors.As(err, &local):
-		return newProblem(http.StatusInternalServerError, CodeFailed, "Unreadable request body", "The request was not processed.")
+		return newProblem(http.StatusInternalServerError, codeFailed, "Unreadable request body", "The request was not processed.")
 	}
-	return newProblem(http.StatusBadRequest, CodeBody, "Incomplete request body", "The request was not processed.")
+	return newProblem(http.StatusBadRequest, codeBody, "Incomplete request body", "The request was not processed.")
 }
 
 // fingerprint returns the fingerprint of a body. If Config.Fingerprint rejects the body, it hashes the

@@ -27,9 +27,9 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 	}
 	if mediaTypeOf(response.Header) == problemType {
 		switch codeOf(response) {
-		case CodeBody, CodeInFlight:
+		case codeBody, codeInFlight:
 			return true
-		case CodeConflict, CodeUnknown:
+		case codeConflict, codeUnknown:
 			return false
 		}
 	}
@@ -57,7 +57,7 @@ func isRetryable(response *http.Response, err error, repeated bool) bool {
 
 // isFinalConflict reports whether a 409 is one of this package's that no retry changes.
 func isFinalConflict(response *http.Response) bool {
-	return slices.Contains([]string{CodeConflict, CodeExists}, codeOf(response))
+	return slices.Contains([]string{codeConflict, codeExists}, codeOf(response))
 }
 
 // codeOf returns the member "code" of a response that was read ahead; "" if there is none.

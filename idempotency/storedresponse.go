@@ -92,7 +92,7 @@ func (a *storedResponse) replay(w http.ResponseWriter, docs string) {
 		body = []byte(a.Text)
 	}
 	if a.NotKept && hasBody(a.Status) {
-		p := newProblem(a.Status, CodeNotKept, "Request already processed",
+		p := newProblem(a.Status, codeNotKept, "Request already processed",
 			"The request was not repeated. Its response is not stored: it was too large, was streamed, or has been erased.")
 		body = p.body(docs)
 		h.Set("Content-Type", problemType)

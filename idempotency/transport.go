@@ -38,10 +38,10 @@ var ErrBody = errors.New("one attempt only: the body cannot be sent again (set R
 //
 // The Transport retries when no response came, and after 408, 425, 429 and 5xx (not 501 and 505).
 // It retries a 409 that has Retry-After, and a 202 that has Retry-After and a problem+json body. It
-// retries any other 409, except one with CodeConflict or CodeExists, if an earlier request with the
+// retries any other 409, except one with idempotency_key_reused or already_exists, if an earlier request with the
 // key may be in progress: the request was sent before, or the caller chose the key. Whatever their
-// status, it retries problem+json responses with CodeBody or CodeInFlight, and never those with
-// CodeConflict or CodeUnknown. The header Stripe-Should-Retry overrides these rules. A stored response
+// status, it retries problem+json responses with body_unreadable or request_in_progress, and never those with
+// idempotency_key_reused or outcome_unknown. The header Stripe-Should-Retry overrides these rules. A stored response
 // (HeaderReplayed) is final. After the last attempt, its response or error is returned; see RetryKey.
 //
 // The Transport reads a response of up to 1 MiB before it returns it, and retries if it breaks off. A

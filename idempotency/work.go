@@ -213,7 +213,7 @@ func (w *work[Tx]) store(ctx context.Context, a *storedResponse) (*record, error
 // endUnknown finishes a request whose handler has ended the transaction itself. Its effects are
 // unknown and no retry may run it again, so the stored response says that.
 func (w *work[Tx]) endUnknown(ctx context.Context, cause error) ending {
-	p := newProblem(http.StatusInternalServerError, CodeUnknown, "Request outcome unknown",
+	p := newProblem(http.StatusInternalServerError, codeUnknown, "Request outcome unknown",
 		"The request may have had effects. It will not be processed again with this key.")
 	w.batch.Abort()
 	found, err := w.again(ctx)

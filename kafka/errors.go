@@ -45,8 +45,8 @@ func (e *GapError) Error() string {
 		e.Topic, e.Partition, e.From, e.To-1, e.Count(), e.To)
 }
 
-// PublishError is returned by Publish when not all messages were confirmed.
-type PublishError struct {
+// publishError is returned by Publish when not all messages were confirmed.
+type publishError struct {
 	Topic string
 	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
 	// the topic.
@@ -58,15 +58,15 @@ type PublishError struct {
 }
 
 // Error implements error.
-func (e *PublishError) Error() string {
+func (e *publishError) Error() string {
 	return fmt.Sprintf("kafka: publish to %q: %d of %d messages are not confirmed: %v", e.Topic, len(e.Failed), e.Of, e.Err)
 }
 
 // Unwrap returns the reason.
-func (e *PublishError) Unwrap() error { return e.Err }
+func (e *publishError) Unwrap() error { return e.Err }
 
 // Unconfirmed implements broker.PartialError.
-func (e *PublishError) Unconfirmed() []int { return e.Failed }
+func (e *publishError) Unconfirmed() []int { return e.Failed }
 
 // ResetReason is why an offset is no longer valid.
 type ResetReason string

@@ -114,7 +114,7 @@ func (p *Publisher) check(ctx context.Context, settled bool) error {
 // waits up to 100 ms for the response, because they have to resend their messages otherwise.
 //
 // Publish sends nothing if a message is nil or exceeds PublisherConfig.MaxMessageBytes (ErrTooLarge), or
-// after Close (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed
+// after Close (ErrPublisherClosed). Every other error is a broker.PartialError that lists the unconfirmed
 // messages. It wraps the cause: ctx's error, ErrTooLarge, ErrForbidden, ErrNoTopic, ErrPublisherClosed or
 // the broker's error.
 //
@@ -137,7 +137,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	call := &publishCall{pub: p, messages: messages, records: records}
 	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
-		return &PublishError{Topic: p.topic, Failed: failed, Of: len(messages), Err: err}
+		return &publishError{Topic: p.topic, Failed: failed, Of: len(messages), Err: err}
 	}
 	return nil
 }

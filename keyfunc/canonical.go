@@ -27,7 +27,7 @@ const (
 // finish validates dst[start:] as one component and escapes it in place. rule is "" if it is valid.
 func finish(dst []byte, start int) (_ []byte, rule string) {
 	value := dst[start:]
-	if len(value) > MaxSize {
+	if len(value) > maxSize {
 		return dst, ruleTooLong
 	}
 	var (
@@ -87,7 +87,7 @@ func isBlank(value []byte) bool {
 
 // checkText applies the rules of a component to a text from outside this package.
 func checkText(text string) (rule string) {
-	if len(text) > MaxSize {
+	if len(text) > maxSize {
 		return ruleTooLong
 	}
 	_, rule = finish([]byte(text), 0)
@@ -96,7 +96,7 @@ func checkText(text string) (rule string) {
 
 // appendText appends text as one component.
 func appendText[T ~string | ~[]byte](dst []byte, kind, field string, text T) ([]byte, error) {
-	if len(text) > MaxSize {
+	if len(text) > maxSize {
 		return dst, invalid(kind, field, ruleTooLong)
 	}
 	start := len(dst)

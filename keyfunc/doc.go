@@ -42,7 +42,7 @@
 //     objects and arrays are rejected;
 //   - must be unambiguous: a header repeated with another value, or a JSON name
 //     repeated on the path (names are compared after unescaping), is rejected;
-//   - and a whole key is at most [MaxSize] bytes.
+//   - and a whole key is at most 64 KiB.
 //
 // Only the parts that make up the key are validated. A NUL escape, invalid UTF-8
 // or a repeated name elsewhere in the body is ignored, as long as the body is

@@ -27,9 +27,9 @@ type Func interface {
 	Definition() string
 }
 
-// MaxSize is the largest key in bytes. It limits the memory per message; a store may keep only a hash
+// maxSize is the largest key in bytes. It limits the memory per message; a store may keep only a hash
 // of a long key.
-const MaxSize = 64 << 10
+const maxSize = 64 << 10
 
 // maxDefinition bounds Definition in bytes.
 const maxDefinition = 4 << 10
@@ -84,7 +84,7 @@ func Derive(f Func, m *broker.Message) (string, error) {
 	return key, nil
 }
 
-// Check validates a message key from any source. The key must be valid UTF-8 of at most MaxSize bytes,
+// Check validates a message key from any source. The key must be valid UTF-8 of at most 64 KiB,
 // not blank and without NUL. The error is an *Error and ErrInvalid.
 func Check(key string) error {
 	if rule := checkText(key); rule != "" {
@@ -142,7 +142,7 @@ func (d *derived) Key(m *broker.Message) (string, error) {
 	var key string
 	switch {
 	case err != nil:
-	case len(dst) > MaxSize:
+	case len(dst) > maxSize:
 		err = invalid("func", "", ruleTooLong)
 	default:
 		key = string(dst)

@@ -218,7 +218,7 @@ func TestDerive(t *testing.T) {
 		"is blank":                             {key: " \u2003"},
 		"NUL":                                  {key: "a\x00b"},
 		"UTF-8":                                {key: "a\xff"},
-		"65536":                                {key: strings.Repeat("k", MaxSize+1)},
+		"65536":                                {key: strings.Repeat("k", maxSize+1)},
 		"function failed: no luck":             {err: errors.New("no luck")},
 		"panicked: runtime error":              {panics: runtimeError()},
 		"panicked with a value of type string": {panics: "SECRET"},
@@ -246,12 +246,12 @@ func runtimeError() (value any) {
 
 func TestCheck(t *testing.T) {
 	t.Parallel()
-	for _, key := range []string{"a", "a|b", "\ufffd", "\u00fc", " a ", strings.Repeat("k", MaxSize)} {
+	for _, key := range []string{"a", "a|b", "\ufffd", "\u00fc", " a ", strings.Repeat("k", maxSize)} {
 		if err := Check(key); err != nil {
 			t.Errorf("Check(%.20q) = %v", key, err)
 		}
 	}
-	for _, key := range []string{"", " ", "\t\n", "\u00a0\u3000\u2028", "\u200b\ufeff", "\x01\x7f", "a\x00", "\xff", strings.Repeat("k", MaxSize+1)} {
+	for _, key := range []string{"", " ", "\t\n", "\u00a0\u3000\u2028", "\u200b\ufeff", "\x01\x7f", "a\x00", "\xff", strings.Repeat("k", maxSize+1)} {
 		if err := Check(key); !errors.Is(err, ErrInvalid) || errors.Is(err, ErrMissing) {
 			t.Errorf("Check(%.20q) = %v", key, err)
 		}
@@ -260,14 +260,14 @@ func TestCheck(t *testing.T) {
 
 func TestKeyIsBounded(t *testing.T) {
 	t.Parallel()
-	half := strings.Repeat("k", MaxSize/2)
+	half := strings.Repeat("k", maxSize/2)
 	fits := JSON("a", "b")
-	if key := mustKey(t, fits, jsonBody(`{"a":"`+half+`","b":"`+half[1:]+`"}`)); len(key) != MaxSize {
+	if key := mustKey(t, fits, jsonBody(`{"a":"`+half+`","b":"`+half[1:]+`"}`)); len(key) != maxSize {
 		t.Errorf("len = %d", len(key))
 	}
 	wantError(t, fits, jsonBody(`{"a":"`+half+`","b":"`+half+`"}`), ErrInvalid, "longer than 65536 bytes")
 	wantError(t, JSON("a"), jsonBody(`{"a":"`+half+half+`k"}`), ErrInvalid, `"a": is longer than 65536 bytes`)
-	wantError(t, JSON("a"), jsonBody(`{"a":"`+strings.Repeat("|", MaxSize)+`"}`), ErrInvalid, "longer than 65536 bytes")
+	wantError(t, JSON("a"), jsonBody(`{"a":"`+strings.Repeat("|", maxSize)+`"}`), ErrInvalid, "longer than 65536 bytes")
 	wantError(t, Header("h"), headers("h", half+half+"k"), ErrInvalid, "longer than 65536 bytes")
 	secret := []byte("0123456789abcdef")
 	wantError(t, HMAC(secret, fits), jsonBody(`{"a":"`+half+`","b":"`+half+`"}`), ErrInvalid, "longer than 65536 bytes")

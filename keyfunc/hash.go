@@ -82,7 +82,7 @@ func (p *hmacPart) appendKey(dst []byte, m *broker.Message) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	if len(dst)-start > MaxSize {
+	if len(dst)-start > maxSize {
 		return dst, invalid("hmac", "", ruleTooLong)
 	}
 	return p.appendSum(dst[:start], dst[start:]), nil

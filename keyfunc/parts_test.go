@@ -127,7 +127,7 @@ func TestJoinVaryingLength(t *testing.T) {
 		t.Errorf("key = %q", key)
 	}
 	long := &derived{part: joinPart{parts: []part{varying("a"), varying("b")}}}
-	wantError(t, long, headers("a", strings.Repeat("k", MaxSize)+"/x", "b", "y"), ErrInvalid, "longer than")
+	wantError(t, long, headers("a", strings.Repeat("k", maxSize)+"/x", "b", "y"), ErrInvalid, "longer than")
 }
 
 func TestFirst(t *testing.T) {

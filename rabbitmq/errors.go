@@ -65,8 +65,8 @@ var (
 	ErrPublisherClosed = errors.New("publisher is closed")
 )
 
-// PublishError is returned by Publisher.Publish when not all messages were confirmed.
-type PublishError struct {
+// publishError is returned by Publisher.Publish when not all messages were confirmed.
+type publishError struct {
 	Exchange string
 	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
 	// a queue.
@@ -78,15 +78,15 @@ type PublishError struct {
 }
 
 // Error implements error.
-func (e *PublishError) Error() string {
+func (e *publishError) Error() string {
 	return fmt.Sprintf("rabbitmq: publish to exchange %q: %d of %d messages are not confirmed: %v", e.Exchange, len(e.Failed), e.Of, e.Err)
 }
 
 // Unwrap returns the reason.
-func (e *PublishError) Unwrap() error { return e.Err }
+func (e *publishError) Unwrap() error { return e.Err }
 
 // Unconfirmed implements broker.PartialError.
-func (e *PublishError) Unconfirmed() []int { return e.Failed }
+func (e *publishError) Unconfirmed() []int { return e.Failed }
 
 // errCanceled means that the broker canceled the consumer, because its queue was deleted or is moving to
 // another node.

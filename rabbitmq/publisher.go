@@ -207,7 +207,7 @@ func (p *Publisher) alarm(b amqp.Blocking) {
 //     resend theirs. The message can still be stored if it had left this host, or was written just before an alarm.
 //
 // Publish sends nothing if a message is nil or too large (ErrTooLarge), or after Close
-// (ErrPublisherClosed). Every other error is a *PublishError that lists the unconfirmed messages. It
+// (ErrPublisherClosed). Every other error is a broker.PartialError that lists the unconfirmed messages. It
 // wraps the cause: ErrUnroutable, ErrTooLarge, ErrForbidden, ErrNoExchange, the broker's error, or ctx's
 // error, which also ends the wait during an alarm.
 //
@@ -229,7 +229,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	}
 	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
-		return &PublishError{Exchange: p.exchange, Failed: failed, Of: len(messages), Err: p.withAlarm(err)}
+		return &publishError{Exchange: p.exchange, Failed: failed, Of: len(messages), Err: p.withAlarm(err)}
 	}
 	return nil
 }

@@ -56,8 +56,8 @@ var (
 	ErrPublisherClosed = errors.New("publisher is closed")
 )
 
-// PublishError is returned by Publisher.Publish when not all messages were confirmed.
-type PublishError struct {
+// publishError is returned by Publisher.Publish when not all messages were confirmed.
+type publishError struct {
 	Queue string
 	// Failed holds the indexes of the unconfirmed messages, in ascending order. They may or may not be in
 	// the queue.
@@ -69,15 +69,15 @@ type PublishError struct {
 }
 
 // Error implements error.
-func (e *PublishError) Error() string {
+func (e *publishError) Error() string {
 	return fmt.Sprintf("sqs: publish to %q: %d of %d messages are not confirmed: %v", e.Queue, len(e.Failed), e.Of, e.Err)
 }
 
 // Unwrap returns the reason.
-func (e *PublishError) Unwrap() error { return e.Err }
+func (e *publishError) Unwrap() error { return e.Err }
 
 // Unconfirmed implements broker.PartialError.
-func (e *PublishError) Unconfirmed() []int { return e.Failed }
+func (e *publishError) Unconfirmed() []int { return e.Failed }
 
 // role lists the permissions that a source or publisher needs on the queue and on its KMS key.
 type role struct{ onQueue, onKey string }

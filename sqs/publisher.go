@@ -107,7 +107,7 @@ func OpenPublisher(ctx context.Context, queue string, cfg *PublisherConfig) (*Pu
 // other calls resend their messages.
 //
 // Publish sends nothing if a message is nil, too large (ErrTooLarge) or does not fit SQS (ErrUnsendable,
-// ErrTooManyHeaders), or after Close (ErrPublisherClosed). Every other error is a *PublishError that
+// ErrTooManyHeaders), or after Close (ErrPublisherClosed). Every other error is a broker.PartialError that
 // lists the unconfirmed messages. It wraps the cause: ctx's error, SQS's error for a message, or
 // ErrNoQueue, ErrForbidden or ErrLogin, which are not retried. Nothing more is sent after Publish
 // returns.
@@ -131,7 +131,7 @@ func (p *Publisher) Publish(ctx context.Context, messages ...*broker.Message) er
 	}
 	loop := adapter.PublishLoop{Publisher: p, MaxBackoff: p.cfg.MaxBackoff, RequestTimeout: p.cfg.RequestTimeout}
 	if failed, err := loop.Run(ctx, messages, call.attempt); len(failed) > 0 {
-		return &PublishError{Queue: p.queue.name, Failed: failed, Of: len(messages), Err: err}
+		return &publishError{Queue: p.queue.name, Failed: failed, Of: len(messages), Err: err}
 	}
 	return nil
 }

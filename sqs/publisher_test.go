@@ -42,10 +42,10 @@ func sizesOf(p *post) []int {
 	return sizes
 }
 
-// mustFail checks a PublishError.
+// mustFail checks a publishError.
 func mustFail(t testing.TB, err, want error, of int, failed ...int) {
 	t.Helper()
-	var e *PublishError
+	var e *publishError
 	if !errors.As(err, &e) || !errors.Is(err, want) || !slices.Equal(e.Failed, failed) || e.Of != of || e.Queue == "" {
 		t.Errorf("publish: %v, want %v of the messages %v of %d", err, want, failed, of)
 	}

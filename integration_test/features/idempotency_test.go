@@ -174,7 +174,7 @@ func TestIdempotencyInFlight(t *testing.T) {
 		r.Header.Set("Idempotency-Key", "k")
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
-		if w.Code != http.StatusConflict || w.Header().Get("Retry-After") != "1" || !strings.Contains(w.Body.String(), idempotency.CodeInFlight) {
+		if w.Code != http.StatusConflict || w.Header().Get("Retry-After") != "1" || !strings.Contains(w.Body.String(), "request_in_progress") {
 			t.Errorf("%s: %d %v %s", name, w.Code, w.Header(), w.Body)
 		}
 	}
@@ -284,7 +284,7 @@ func TestIdempotencyOutcomeUnknown(t *testing.T) {
 				}
 			}))
 			for i := range 3 {
-				if code, body := postWithKey(t, h, "/payments", "k"); code != http.StatusInternalServerError || !strings.Contains(body, idempotency.CodeUnknown) {
+				if code, body := postWithKey(t, h, "/payments", "k"); code != http.StatusInternalServerError || !strings.Contains(body, "outcome_unknown") {
 					t.Errorf("answer %d: %d %s", i, code, body)
 				}
 			}

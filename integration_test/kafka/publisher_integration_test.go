@@ -75,13 +75,13 @@ func TestRealPublishRefused(t *testing.T) {
 	p := l.publisher(cfg)
 	key := []byte("k")
 	err := p.Publish(t.Context(), &broker.Message{Key: key, Body: make([]byte, 3000)}, &broker.Message{Key: key, Body: make([]byte, 6000)})
-	var failed *kafka.PublishError
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{0, 1}) || !errors.Is(err, kafka.ErrTooLarge) {
+	var failed broker.PartialError
+	if !errors.As(err, &failed) || !slices.Equal(failed.Unconfirmed(), []int{0, 1}) || !errors.Is(err, kafka.ErrTooLarge) {
 		t.Errorf("got %v, want that it is too large", err)
 	}
 	// A compacted topic takes no message without a key.
 	err = p.Publish(t.Context(), &broker.Message{Key: key}, &broker.Message{Body: []byte("no key")})
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{0, 1}) {
+	if !errors.As(err, &failed) || !slices.Equal(failed.Unconfirmed(), []int{0, 1}) {
 		t.Errorf("got %v, want that the message is refused", err)
 	}
 	t.Log(err)

@@ -252,8 +252,8 @@ func TestPublishTooLarge(t *testing.T) {
 	}
 	// The topic's own limit: the broker refuses what comes together.
 	err = p.Publish(t.Context(), small(), small(), &broker.Message{Key: []byte("A1"), Body: make([]byte, 6000)})
-	var failed *kafka.PublishError
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{0, 1, 2}) || failed.Of != 3 || failed.Topic != "orders" ||
+	var failed broker.PartialError
+	if !errors.As(err, &failed) || !slices.Equal(failed.Unconfirmed(), []int{0, 1, 2}) ||
 		!errors.Is(err, kafka.ErrTooLarge) || !errors.Is(err, kafkago.MessageSizeTooLarge) ||
 		!strings.Contains(err.Error(), `kafka: publish to "orders": 3 of 3 messages are not confirmed: message is too large for the topic`) {
 		t.Errorf("got %v, want that it is too large", err)
@@ -318,8 +318,8 @@ func TestPublishRefused(t *testing.T) {
 	one, other := keysOfTwo(t)
 	err := p.Publish(t.Context(), &broker.Message{Key: one, Body: []byte("0")}, &broker.Message{Key: other, Body: bad},
 		&broker.Message{Key: one, Body: []byte("2")}, &broker.Message{Key: other, Body: []byte("beside the bad one")})
-	var failed *kafka.PublishError
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{1, 3}) || !strings.Contains(err.Error(), "a rule of the broker") {
+	var failed broker.PartialError
+	if !errors.As(err, &failed) || !slices.Equal(failed.Unconfirmed(), []int{1, 3}) || !strings.Contains(err.Error(), "a rule of the broker") {
 		t.Errorf("got %v, want that messages 1 and 3 are refused", err)
 	}
 	if got := consume(t, c, 2); string(got[0].Value) != "0" || string(got[1].Value) != "2" {
@@ -464,8 +464,8 @@ func TestPublishForbidden(t *testing.T) {
 	p := openPublisher(t, c, quickPublisher(t))
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	err := p.Publish(t.Context(), &broker.Message{}, &broker.Message{})
-	var failed *kafka.PublishError
-	if !errors.As(err, &failed) || !slices.Equal(failed.Failed, []int{0, 1}) || !errors.Is(err, kafka.ErrForbidden) || !strings.Contains(err.Error(), `topic "orders"`) {
+	var failed broker.PartialError
+	if !errors.As(err, &failed) || !slices.Equal(failed.Unconfirmed(), []int{0, 1}) || !errors.Is(err, kafka.ErrForbidden) || !strings.Contains(err.Error(), `topic "orders"`) {
 		t.Errorf("got %v, want that it is forbidden", err)
 	}
 }
@@ -479,8 +479,8 @@ func TestPublishToDeletedTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := p.Publish(t.Context(), &broker.Message{}, &broker.Message{})
-	var failed *kafka.PublishError
-	if !errors.As(err, &failed) || len(failed.Failed) != 2 || !errors.Is(err, kafka.ErrNoTopic) {
+	var failed broker.PartialError
+	if !errors.As(err, &failed) || len(failed.Unconfirmed()) != 2 || !errors.Is(err, kafka.ErrNoTopic) {
 		t.Errorf("got %v, want that there is no topic", err)
 	}
 	if c.TopicInfo("orders") != nil {
@@ -625,8 +625,8 @@ func TestPublishDeadlines(t *testing.T) {
 		began := time.Now()
 		err := p.Publish(ctx, &broker.Message{}, &broker.Message{})
 		cancel()
-		var failed *kafka.PublishError
-		if !errors.As(err, &failed) || len(failed.Failed) != 2 || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "last: ") {
+		var failed broker.PartialError
+		if !errors.As(err, &failed) || len(failed.Unconfirmed()) != 2 || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "last: ") {
 			t.Errorf("got %v, want that the time ran out, and why", err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
@@ -678,8 +678,8 @@ func TestPublisherClose(t *testing.T) {
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("close took %v", took)
 	}
-	var failed *kafka.PublishError
-	if err := <-cut; !errors.Is(err, kafka.ErrPublisherClosed) || !errors.As(err, &failed) || len(failed.Failed) != 1 {
+	var failed broker.PartialError
+	if err := <-cut; !errors.Is(err, kafka.ErrPublisherClosed) || !errors.As(err, &failed) || len(failed.Unconfirmed()) != 1 {
 		t.Errorf("the call that was cut off: got %v, want ErrPublisherClosed", err)
 	}
 	if err := p.Close(t.Context()); err != nil {

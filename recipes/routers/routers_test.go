@@ -147,7 +147,7 @@ var cases = []struct {
 		got := s.post()
 		if strings.Contains(s.t.Name(), "/gin/") { // gin cannot run its chain again.
 			s.wantStatus(got, 503, false)
-			if !strings.Contains(got.body, `"code":"`+idempotency.CodeUnavailable+`"`) || got.header.Get("Retry-After") == "" {
+			if !strings.Contains(got.body, `"code":"`+"try_again"+`"`) || got.header.Get("Retry-After") == "" {
 				s.t.Errorf("got %+v", got)
 			}
 			got = s.post()

@@ -1,0 +1,3 @@
+package rabbitmq
+
+type PublishError = publishError

@@ -1,0 +1,3 @@
+package sqs
+
+type PublishError = publishError
