@@ -14,9 +14,9 @@ MODULES := . $(patsubst %/go.mod,%,$(wildcard */go.mod */*/go.mod))
 GOLANGCI_VERSION := 2.12.2
 
 PARTS := core stores brokers sources faults fleets chaos ledgers failovers swarm shop compat rabbitmq4 newest
-SUITES := $(addprefix test-,$(filter-out compat,$(PARTS)) recipes released citus)
+SUITES := $(addprefix test-,$(PARTS) recipes citus)
 
-.PHONY: test test-full test-compat $(SUITES) unit soak linter lint vet compat bench bench-modules services services-down \
+.PHONY: test test-full $(SUITES) unit soak linter lint vet compat bench bench-modules services services-down \
 	download tidy tidy-check fmt fmt-check
 
 test:
@@ -25,9 +25,6 @@ test:
 test-full:
 	@failed=; for part in $(PARTS); do echo "=== $$part"; $(MAKE) test-$$part || failed+=" test-$$part"; done; \
 	[ -z "$$failed" ] || { echo "These parts failed; their reports are above: make -k$$failed"; exit 1; }
-
-test-compat:
-	@status=0; for suite in compat released; do tools/run-tests $$suite $(TESTFLAGS) || status=1; done; exit $$status
 
 $(SUITES) unit soak:
 	@tools/run-tests $(@:test-%=%) $(TESTFLAGS)

@@ -3,7 +3,6 @@ module github.com/ackafter/ackafter/tools
 go 1.26.0
 
 tool (
-	github.com/ackafter/ackafter/tools/apilist
 	github.com/ackafter/ackafter/tools/fakekafka
 	github.com/ackafter/ackafter/tools/testreport
 	github.com/rhysd/actionlint/cmd/actionlint
@@ -14,7 +13,6 @@ require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
-	golang.org/x/tools v0.53.0
 )
 
 require (
@@ -39,6 +37,7 @@ require (
 	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/term v0.35.0 // indirect
 	golang.org/x/text v0.17.0 // indirect
+	golang.org/x/tools v0.53.0 // indirect
 	gotest.tools/gotestsum v1.13.0 // indirect
 )
 

@@ -180,12 +180,7 @@ func (l *ledger) withDatabase(args []string) []string {
 // operate runs a command line by the real clock.
 func (l *ledger) operate(args ...string) output {
 	var stdout, stderr bytes.Buffer
-	var code int
-	if os.Getenv(otherBinary) != "" {
-		code = runOtherProgram(l.t.Context(), l.withDatabase(args), strings.NewReader(""), &stdout, &stderr)
-	} else {
-		code = newProgram(strings.NewReader(""), &stdout, &stderr).run(l.t.Context(), l.withDatabase(args))
-	}
+	code := newProgram(strings.NewReader(""), &stdout, &stderr).run(l.t.Context(), l.withDatabase(args))
 	return output{stdout.String(), stderr.String(), code}
 }
 

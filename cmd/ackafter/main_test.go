@@ -66,7 +66,7 @@ func TestProgramExitCodes(t *testing.T) {
 // have written to standard error.
 func programCommand(t *testing.T, args ...string) (*exec.Cmd, *strings.Builder) {
 	t.Helper()
-	command := exec.CommandContext(t.Context(), programPath(), args...)
+	command := exec.CommandContext(t.Context(), os.Args[0], args...)
 	command.Env = append(os.Environ(), asProgram+"=1")
 	stderr := new(strings.Builder)
 	command.Stderr = stderr

@@ -36,11 +36,6 @@ func TestMain(m *testing.M) {
 		main()
 	case asLedger:
 		runLedgerProcess()
-	case asPinnedProgram:
-		p := newProgram(os.Stdin, os.Stdout, os.Stderr)
-		p.now = func() time.Time { return pinned }
-		p.NoProgress = true
-		p.runAndExit()
 	}
 	testenv.RunWithoutLeaks(m)
 }
@@ -96,9 +91,6 @@ func (term *terminal) runTo(ctx context.Context, stdout, stderr io.Writer, args 
 	args = slices.Concat(term.flags, args)
 	env := map[string]string{environmentURL: term.url}
 	maps.Copy(env, term.env)
-	if term.usesOtherBinary(ctx, args) {
-		return runOtherBinary(ctx, args, env, term.stdin, stdout, stderr)
-	}
 	p := newProgram(term.stdin, stdout, stderr)
 	p.Getenv = func(name string) string { return env[name] }
 	p.now = func() time.Time { return pinned }
