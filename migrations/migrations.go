@@ -38,11 +38,10 @@ import (
 
 // Version is the newest version of the tables that this release knows: the
 // number of the last file.
-const Version = 13
+const Version = 14
 
 // MinVersion is the oldest version of the tables that this release runs on.
-// Migrations after it are additive: each is required only by the features that
-// use it, and older releases still start after it has run.
+// Each migration after it is required only by the features that use it.
 const MinVersion = 7
 
 // OutboxVersion is the migration that package outbox needs.

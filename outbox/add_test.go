@@ -150,7 +150,7 @@ func TestBadArguments(t *testing.T) {
 func TestVersion7TablesNeedAMigration(t *testing.T) {
 	t.Parallel()
 	onEveryStore(t, func(t *testing.T, r *rig) {
-		r.exec(`drop table inbox_outbox; drop table inbox_outbox_leases; alter table inbox_schema drop column applied`)
+		r.exec(`drop table inbox_outbox; drop table inbox_outbox_leases; update inbox_schema set version = 7; alter table inbox_schema drop column applied`)
 		b := r.newBox(nil)
 		if err := b.begin().add(t.Context(), order("A", "")); !errors.Is(err, inbox.ErrNoSchema) || !strings.Contains(err.Error(), "migrate up") {
 			t.Errorf("Add: %v", err)

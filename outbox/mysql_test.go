@@ -97,7 +97,7 @@ func TestMySQLRepeatsTheIdentityMigration(t *testing.T) {
 	mysqltest.Each(t, func(t *testing.T, server string) {
 		db := mysqltest.Open(t, mysqltest.Empty(t, server))
 		first := sqlIDRig(t, db).answer()
-		mysqltest.Exec(t, db, "update inbox_schema set applied = 10")
+		mysqltest.Exec(t, db, "update inbox_schema set version = 7, applied = 10")
 		if got := sqlIDRig(t, db).answer(); got != first {
 			t.Errorf("after a repeat the id is %s, want %s", got, first)
 		}

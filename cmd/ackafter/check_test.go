@@ -19,9 +19,9 @@ func TestCheck(t *testing.T) {
 			term.run("check", "--json").expect(t, exitFailure, `"code": "tables_missing"`)
 		}
 		term.must("migrate", "up")
-		term.exec("update inbox_schema set version = version - 1, applied = version - 1")
+		term.exec("update inbox_schema set version = 6, applied = 6")
 		term.run("check", "--json").expect(t, exitFailure, `"code": "tables_version"`)
-		term.exec(fmt.Sprint("update inbox_schema set version = version + 1, applied = ", migrations.Version))
+		term.exec(fmt.Sprint("update inbox_schema set version = 13, applied = ", migrations.Version))
 		term.insertConsumer("billing", "json:orderId;v1")
 		if term.schema == "" && !term.isMySQL() {
 			term.exec("pragma journal_mode = delete")

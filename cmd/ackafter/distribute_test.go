@@ -145,9 +145,9 @@ func TestCitusDistributeStoredOutbox(t *testing.T) {
 func TestCitusMigrateDistributedTables(t *testing.T) {
 	t.Parallel()
 	term := onDistributed(t)
-	term.ddl(downFile(t, "0013_notices") + downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
+	term.ddl(downFile(t, "0014_baseline") + downFile(t, "0013_notices") + downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
 	term.wantFindings("info checkpoints_missing ")
-	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 13")
+	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 14")
 	term.wantColocated("shops")
 	term.wantFindings()
 }
@@ -170,9 +170,9 @@ select create_distributed_table('copied', 'shop', shard_count => 2, colocate_wit
 		term.run("migrate", "distribute", "--colocate-with", table).expect(t, exitFailure, want)
 	}
 	term.run("migrate", "distribute", "--timeout", "1ns").expect(t, exitFailure, "timed out")
-	term.exec("table plain", "update inbox_schema set applied = 7")
+	term.exec("table plain", "update inbox_schema set version = 7, applied = 7")
 	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "version 7", "ackafter migrate up")
-	term.exec("update inbox_schema set applied = 13")
+	term.exec("update inbox_schema set version = 13, applied = 14")
 
 	// A table that cannot be moved leaves the others as they were.
 	term.ddl(`select create_distributed_table('inbox_replays', 'consumer', shard_count => 2, colocate_with => 'none')`)
@@ -211,8 +211,8 @@ func TestCitusDistributeAfterManualWork(t *testing.T) {
 	term.must("migrate", "distribute")
 	term.wantColocated("inbox_outbox")
 	term.createDistributed("shops", `text collate "C"`)
-	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 13 back to 8")
-	term.ddl(downFile(t, "0013_notices") + downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
+	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 14 back to 8")
+	term.ddl(downFile(t, "0014_baseline") + downFile(t, "0013_notices") + downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
 	term.ddl(downFile(t, "0008_outbox"))
 	term.must("migrate", "up")
 	term.must("migrate", "distribute", "--colocate-with", "shops")

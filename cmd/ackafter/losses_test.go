@@ -129,7 +129,7 @@ func TestVersion11Tables(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
-		term.exec(downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"))
+		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"))
 		term.checkStrictly().expect(t, exitOK, "checkpoints_missing", "ackafter migrate up")
 		term.checkBilling(0).expect(t, exitOK, "checkpoints_missing info")
 		term.checkBilling(inbox.LostCommitsIgnore).lacks(t, "checkpoints")

@@ -126,7 +126,7 @@ func useWithoutOutbox(t *testing.T, term *terminal) {
 
 func (term *terminal) backToVersion7() {
 	term.t.Helper()
-	term.exec(downFile(term.t, "0013_notices"), downFile(term.t, "0012_checkpoints"), downFile(term.t, "0011_identity"), downFile(term.t, "0010_oncall"), downFile(term.t, "0009_flow"), downFile(term.t, "0008_outbox"))
+	term.exec(downFile(term.t, "0014_baseline"), downFile(term.t, "0013_notices"), downFile(term.t, "0012_checkpoints"), downFile(term.t, "0011_identity"), downFile(term.t, "0010_oncall"), downFile(term.t, "0009_flow"), downFile(term.t, "0008_outbox"))
 }
 
 // downFile returns the SQL that undoes an additive migration. Without its guard, SQLite's is the same.
@@ -150,7 +150,7 @@ func TestVersion7Tables(t *testing.T) {
 			term.run(args...).expect(t, exitFailure, "needs version 8", "run `ackafter migrate up`")
 		}
 		term.run("migrate", "down").expect(t, exitFailure, "parked messages.\n", "not confirmed")
-		term.run("migrate", "up").expect(t, exitOK, "from version 7 to 13")
+		term.run("migrate", "up").expect(t, exitOK, "from version 7 to 14")
 		term.run("stats", "--json").expect(t, exitOK, `"outbox": []`)
 	})
 }

@@ -37,7 +37,7 @@ func TestPauseAndResume(t *testing.T) {
 		term.run("outbox", "resume", "orders", "--json").expect(t, exitOK, `"was_paused": true`)
 		term.run("stats").lacks(t, "operator")
 
-		term.exec(downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
+		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
 		for _, args := range [][]string{{"pause", "billing"}, {"resume", "billing"}, {"outbox", "pause", "orders"}, {"outbox", "resume", "orders"}} {
 			term.run(args...).expect(t, 1, "needs migration 9")
 		}

@@ -54,12 +54,12 @@ func TestVersion8Tables(t *testing.T) {
 			t.Skip("the tables of MySQL begin at version 10")
 		}
 		backlog(term)
-		term.exec(downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
+		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
 		term.run("outbox", "list", "--scheduled").expect(t, exitFailure, "needs version 9", "run `ackafter migrate up`")
 		term.run("check").lacks(t, "tables_", "inbox_scheduled", "inbox_pauses")
 		term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitOK, "erased: 1 outbox message")
 		term.run("migrate", "down").expect(t, exitFailure, "3 unpublished outbox messages")
-		term.run("migrate", "up").expect(t, exitOK, "from version 8 to 13")
+		term.run("migrate", "up").expect(t, exitOK, "from version 8 to 14")
 	})
 }
 

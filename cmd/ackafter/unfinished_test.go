@@ -128,7 +128,7 @@ func TestVersion12TablesLackOnlyNotices(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
 		term.must("migrate", "up")
-		term.exec(downFile(t, "0013_notices"))
+		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"))
 		term.wantExpiryWithoutNotices(term, "notices_missing")
 		term.run("pipeline", "list").expect(t, exitOK, `until "ackafter migrate up" has run`)
 		term.run("pipeline", "list", "--json").expect(t, exitOK, `"notices_unknown"`)

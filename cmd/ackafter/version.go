@@ -11,7 +11,7 @@ import (
 )
 
 // release is the number of the newest section of the changelog. The module's version only names a commit.
-const release = "0.8.0"
+const release = "0.9.0"
 
 func (p *program) versionCommand() *cobra.Command {
 	return &cobra.Command{

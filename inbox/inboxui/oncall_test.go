@@ -299,7 +299,7 @@ func TestOnVersion9Tables(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		s.fail(t, event("1", "paid"), errors.New("declined"))
-		for _, statement := range []string{"drop table inbox_actions", "drop table inbox_instances", "update inbox_schema set applied = 9"} {
+		for _, statement := range []string{"drop table inbox_actions", "drop table inbox_instances", "update inbox_schema set version = 7, applied = 9"} {
 			_, err := s.db.ExecContext(t.Context(), statement)
 			noError(t, err)
 		}

@@ -3,7 +3,6 @@ package database_test
 import (
 	"database/sql"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -90,7 +89,7 @@ func upDownUp(t *testing.T, m *migrate.Migrate, driver database.Driver, db *sql.
 		if got := names(t, db, list); !slices.Equal(got, tables) {
 			t.Errorf("tables %v, want %v", got, tables)
 		}
-		if got := names(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{fmt.Sprint(migrations.MinVersion)}) {
+		if got := names(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{"13"}) {
 			t.Errorf("inbox_schema says %v", got)
 		}
 		if err := m.Up(); !errors.Is(err, migrate.ErrNoChange) {

@@ -57,7 +57,7 @@ func TestChecksOfOptionalTables(t *testing.T) {
 		"no privileges":   {sql: secure + "alter table inbox_outbox set unlogged; revoke all on inbox_outbox from {role}"},
 		"some privileges": {"revoke delete on inbox_outbox from {role}", "[info feature_grant public.inbox_outbox]"},
 		"the user's table beside older tables": {
-			sql: "update inbox_schema set applied = 9; drop table inbox_actions; create unlogged table inbox_actions (); grant all on inbox_actions to {role}",
+			sql: "update inbox_schema set version = 7, applied = 9; drop table inbox_actions; create unlogged table inbox_actions (); grant all on inbox_actions to {role}",
 		},
 		"unlogged messages":              {"alter table inbox_scheduled set unlogged", "[error unlogged public.inbox_scheduled]"},
 		"no key":                         {"alter table inbox_pauses drop constraint inbox_pauses_pkey", "[warning unique public.inbox_pauses]"},

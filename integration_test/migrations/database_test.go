@@ -162,9 +162,9 @@ func checkUp(t *testing.T, db *sql.DB, got []string) {
 	if !slices.Equal(got, tables) {
 		t.Errorf("tables: %v, want %v", got, tables)
 	}
-	// The first release starts only on version 7, so no later migration may change that column.
-	if got := column(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{"7"}) {
-		t.Errorf("inbox_schema has %v, want one row with version 7", got)
+	// Release 0.8.0 starts only up to version 13, and older releases must not start.
+	if got := column(t, db, "select version from inbox_schema"); !slices.Equal(got, []string{"13"}) {
+		t.Errorf("inbox_schema has %v, want one row with version 13", got)
 	}
 	var have migrate.TableVersion
 	err := db.QueryRowContext(t.Context(), migrate.VersionQuery("inbox_schema")).Scan(&have.Breaking, &have.Applied)

@@ -275,7 +275,7 @@ func TestMigrationOfARunningConsumer(t *testing.T) {
 	testenv.Slow(t)
 	d := postgres(t)
 	k := newTopic(t)
-	d.exec("alter table inbox_checkpoints rename to hidden", "update inbox_schema set applied = 11")
+	d.exec("alter table inbox_checkpoints rename to hidden", "update inbox_schema set version = 7, applied = 11")
 	s := d.service(options{}).run(k.open())
 	k.produce(0)
 	k.awaitCommitted(1)
@@ -288,7 +288,7 @@ func TestMigrationOfARunningConsumer(t *testing.T) {
 	d.failOver(one)
 	d.wantEffects(0, 1)
 
-	d.exec("drop table inbox_checkpoints", "update inbox_schema set applied = 11")
+	d.exec("drop table inbox_checkpoints", "update inbox_schema set version = 7, applied = 11")
 	d.failOver(nil)
 	k.produce(2)
 	k.awaitCommitted(3)

@@ -11,8 +11,8 @@ import (
 // Table inbox_schema holds two numbers, so that two releases can use one
 // database during a rolling upgrade:
 //
-//   - version is the last migration that older code cannot ignore. The first
-//     release starts only when it is exactly 7, so additive migrations leave it.
+//   - version is the last migration that a release must know. A release that
+//     does not know it refuses to start.
 //   - applied is the last migration of any kind. The first additive migration
 //     adds this column; without it, applied equals version.
 
