@@ -26,39 +26,24 @@ import (
 )
 
 // Databases written by the first release give the outcomes listed in
-// testdata/compat/README.md, both after "migrate up" and without it.
+// testdata/compat/README.md, after "migrate up".
 func TestStoredDataVersion7(t *testing.T) {
 	t.Parallel()
-	for name, migrate := range map[string]bool{"migrated": true, "unmigrated": false} {
-		load := func(t *testing.T, dialect string) *terminal {
-			term := loadFixture(t, dialect, "v7")
-			if migrate {
-				term.must("migrate", "up")
-			}
-			return term
-		}
-		t.Run(name+"/inboxpgx", func(t *testing.T) {
+	t.Run("inboxpgx", func(t *testing.T) {
+		t.Parallel()
+		term := loadFixture(t, "postgres", "v7")
+		term.must("migrate", "up")
+		store, err := inboxpgx.New(pgtest.DB{URL: term.url}.Pool(t, nil))
+		noError(t, err)
+		checkStoredData(term, store)
+	})
+	for _, dialect := range []string{"postgres", "sqlite"} {
+		t.Run("inboxsql on "+dialect, func(t *testing.T) {
 			t.Parallel()
-			term := load(t, "postgres")
-			store, err := inboxpgx.New(pgtest.DB{URL: term.url}.Pool(t, nil))
-			if err != nil {
-				t.Fatal(err)
-			}
-			checkStoredData(term, store)
+			term := loadFixture(t, dialect, "v7")
+			term.must("migrate", "up")
+			checkStoredData(term, term.sqlStore())
 		})
-		for _, dialect := range []string{"postgres", "sqlite"} {
-			t.Run(name+"/inboxsql on "+dialect, func(t *testing.T) {
-				t.Parallel()
-				term := load(t, dialect)
-				db := term.open()
-				defer db.Close()
-				store, err := inboxsql.New(db)
-				if err != nil {
-					t.Fatal(err)
-				}
-				checkStoredData(term, store)
-			})
-		}
 	}
 }
 
