@@ -1,4 +1,4 @@
-// Package upgrade_test runs every release on one database, and upgrades them in turn.
+// Package upgrade_test upgrades a service of the last release to this tree, and rolls it back.
 package upgrade_test
 
 import (

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,132 +26,106 @@ import (
 	"github.com/ackafter/ackafter/outbox"
 )
 
-// Every release, this tree, and this tree with one more additive migration share
-// one database. All start on version 7 tables, keep running through the
-// migrations, and start again after them. From version 8 on, those that have an
-// outbox relay each other's messages. MySQL starts at version 10, with the releases that have it.
+// A service of the last release is migrated, upgraded by a rolling deploy and rolled back, all under traffic. Each
+// message has one effect, and each outbox message is published once and in order.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	var all []release
-	for dir := range strings.Lines(kit.MustRun(t, "../../tools/checkout-release")) {
-		dir = strings.TrimSuffix(dir, "\n")
-		all = append(all, buildRelease(t, filepath.Base(dir), dir, nil))
-	}
-	next := buildRelease(t, "next", "../..", additiveMigration(t))
-	next.version++
-	all = append(all, buildRelease(t, "this tree", "../..", nil), next)
-	sinceThird := slices.DeleteFunc(slices.Clone(all), func(r release) bool { return !r.isThirdOrLater() })
+	old, current := buildBoth(t)
+	both := []release{old, current}
+	onEachStore(t, func(u *upgrade) {
+		u.wantCommand(old, `"to"`, "migrate", "up")
+		fleet := []*instance{u.serve(old), u.serve(old)}
 
+		u.Log("the migration")
+		u.wantCommand(current, fmt.Sprintf(`"to": %d`, migrations.Version), "migrate", "up")
+		u.awaitWork(fleet...)
+		for _, r := range both { // what an init container runs
+			u.wantCommand(r, fmt.Sprintf(`"to": %d`, migrations.Version), "migrate", "up")
+			u.wantCommand(r, `"current": true`, "migrate", "status")
+		}
+		u.wantCount("select max(version_id) from "+migrations.GooseTable, migrations.Version)
+
+		for _, r := range []release{current, old} {
+			u.Log("a rolling deploy of", r.name)
+			for i, leaving := range fleet {
+				fleet[i] = u.serve(r)
+				u.awaitWork(leaving)
+				leaving.stop()
+				u.awaitWork(fleet...)
+			}
+		}
+		for _, leaving := range fleet {
+			leaving.stop()
+		}
+		u.wantCount("select count(*) from effects", u.sent)
+		u.wantPublished()
+
+		u.Log("each release continues what the other has stored")
+		u.wantEqualIDs(both)
+		u.changeKey(both)
+		u.outboxes = u.start("outbox", both)
+		u.scheduleForLater()
+		u.addToOutbox() // These messages wait through the restart.
+		u.stop()
+		u.consumers, u.outboxes = u.start("consume", both), u.start("outbox", both)
+		u.deliver()
+		u.relay()
+		u.wantCount("select count(*) from inbox_scheduled", 1)
+		u.stop()
+
+		u.wantFailure("use a newer release", old.command, "migrate", "down", "--yes", "--database", u.url)
+		u.wantCommand(current, fmt.Sprintf(`"keys": %d`, u.sent), "migrate", "down", "--yes")
+	})
+}
+
+// Release 0.7.0 starts on the tables that it has made, and not after "migrate up".
+func TestOlderReleaseDoesNotStart(t *testing.T) {
+	t.Parallel()
+	testenv.FullOnly(t)
+	older := buildRelease(t, "0.7.0", kit.MustRun(t, "../../tools/checkout-release", "9609389a5916c88379d9e99f3e9ab435848258b5"))
+	current := buildRelease(t, "this tree", "../..")
+	onEachStore(t, func(u *upgrade) {
+		kit.MustRun(u.T, older.service, "answer", u.store, u.url)
+		u.wantCommand(current, `"from": 12`, "migrate", "up")
+		u.wantFailure("have version 13", older.service, "answer", u.store, u.url)
+		u.wantFailure("have version 13", older.service, "answer", u.store, u.url, "--no-migrate")
+	})
+}
+
+func onEachStore(t *testing.T, test func(*upgrade)) {
+	t.Helper()
 	for _, row := range []struct{ store, driver string }{{"inboxpgx", "pgx"}, {"inboxsql", "pgx"}, {"inboxsql", "sqlite"}, {"inboxsql", "mysql"}} {
 		t.Run(row.store+" on "+row.driver, func(t *testing.T) {
 			t.Parallel()
-			all := all
-			if row.driver == "mysql" {
-				all = sinceThird
-			}
-			withOutbox := slices.DeleteFunc(slices.Clone(all), func(r release) bool { return !r.hasOutbox() })
-			u := newUpgrade(t, row.store, row.driver)
-			for _, r := range all {
-				u.wantCommand(r, fmt.Sprintf(`"to": %d`, r.version), "migrate", "up")
-				if u.consumers == nil {
-					u.wantCommand(next, fmt.Sprintf(`"have": %d`, r.version), "migrate", "status")
-					u.consumers = u.start("consume", all)
-				}
-				if u.outboxes == nil && r.hasOutbox() {
-					u.outboxes = u.start("outbox", withOutbox)
-				}
-				u.deliver()
-				u.relay()
-			}
-			u.wantCount("select count(*) from inbox_next", 0)
-			u.wantEqualIDs(sinceThird)
-
-			for _, r := range all { // what an init container runs
-				u.wantCommand(r, `"to"`, "migrate", "up")
-				u.wantCommand(r, `"current": true`, "migrate", "status")
-			}
-			u.wantCount("select max(version_id) from "+migrations.GooseTable, migrations.Version+1)
-			u.scheduleForLater()
-			u.addToOutbox() // These messages wait through the restart.
-			u.stop()
-			u.changeKey(all)
-			u.consumers, u.outboxes = u.start("consume", all), u.start("outbox", withOutbox)
-			u.deliver()
-			u.relay()
-
-			u.wantCount("select count(*) from inbox_scheduled", 1)
-
-			u.stop()
-			u.wantCommand(next, fmt.Sprintf(`"keys": %d`, u.sent), "migrate", "down", "--yes")
+			test(newUpgrade(t, row.store, row.driver))
 		})
 	}
 }
 
-// additiveMigration returns the source files that add a migration in the way
-// that CONTRIBUTING.md describes.
-func additiveMigration(t *testing.T) map[string]string {
-	t.Helper()
-	const next = migrations.Version + 1
-	up := fmt.Sprintf("create table inbox_next (id integer primary key); update inbox_schema set applied = %d;", next)
-	down := fmt.Sprintf("drop table inbox_next; update inbox_schema set applied = %d;", migrations.Version)
-	source, err := os.ReadFile("../../migrations/migrations.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	files := map[string]string{"migrations/migrations.go": strings.Replace(string(source), "const Version = ", "const Version = 1 + ", 1)}
-	for _, dialect := range []string{"postgres", "sqlite", "mysql"} {
-		stem := fmt.Sprintf("migrations/%s/%04d_next", dialect, next)
-		files[stem+".up.sql"], files[stem+".down.sql"] = up, down
-	}
-	return files
-}
-
 // release holds the paths of the programs built from one source tree.
-type release struct {
-	name, command, service string
-	version                int // of its tables
+type release struct{ name, command, service string }
+
+func buildBoth(t *testing.T) (old, current release) {
+	t.Helper()
+	return buildRelease(t, "the last release", kit.MustRun(t, "../../tools/checkout-release")), buildRelease(t, "this tree", "../..")
 }
 
-func (r release) hasOutbox() bool { return r.version >= 8 }
-
-// isThirdOrLater reports whether r runs on MySQL and derives outbox ids.
-func (r release) isThirdOrLater() bool { return r.version >= 10 }
-
-// buildRelease builds the module in root, with some files replaced or added.
+// buildRelease builds the command and cmd/upgrade in the module at root.
 // Go's build cache serves a later run as long as root is the same path.
-func buildRelease(t *testing.T, name, root string, files map[string]string) release {
+func buildRelease(t *testing.T, name, root string) release {
 	t.Helper()
 	dir := t.TempDir()
-	write := func(name string, content []byte) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
+	replace := map[string]string{}
+	for _, file := range kit.OrFatal(filepath.Glob("../cmd/upgrade/*.go"))(t) {
+		replace["cmd/upgrade/"+filepath.Base(file)] = kit.OrFatal(filepath.Abs(file))(t)
 	}
-	steps, globErr := fs.Glob(os.DirFS(root), "migrations/postgres/*.up.sql")
-	source, absErr := filepath.Abs("../cmd/upgrade")
-	if err := errors.Join(globErr, absErr); err != nil {
+	overlay := filepath.Join(dir, "overlay.json")
+	if err := os.WriteFile(overlay, kit.OrFatal(json.Marshal(struct{ Replace map[string]string }{replace}))(t), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r := release{name: name, command: filepath.Join(dir, "ackafter"), service: filepath.Join(dir, "upgrade"), version: len(steps)}
-	replace := map[string]string{"cmd/upgrade/main.go": filepath.Join(source, "main.go")}
-	if r.hasOutbox() {
-		replace["cmd/upgrade/outbox.go"] = filepath.Join(source, "outbox.go")
-	}
-	if r.isThirdOrLater() {
-		replace["cmd/upgrade/ids.go"] = filepath.Join(source, "ids.go")
-	}
-	for name, content := range files {
-		replace[name] = write(strings.ReplaceAll(name, "/", "_"), []byte(content))
-	}
-	overlay, err := json.Marshal(struct{ Replace map[string]string }{replace})
-	if err != nil {
-		t.Fatal(err)
-	}
-	kit.MustRun(t, "go", "-C", root, "build", "-buildvcs=false", "-ldflags=-s -w", "-overlay", write("overlay.json", overlay), "-o", dir, "./cmd/ackafter", "./cmd/upgrade")
-	return r
+	kit.MustRun(t, "go", "-C", strings.TrimSpace(root), "build", "-buildvcs=false", "-ldflags=-s -w", "-overlay", overlay, "-o", dir, "./cmd/ackafter", "./cmd/upgrade")
+	return release{name: name, command: filepath.Join(dir, "ackafter"), service: filepath.Join(dir, "upgrade")}
 }
 
 // upgrade is one database and the processes that run on it.
@@ -163,6 +136,8 @@ type upgrade struct {
 	consumers, outboxes []upgradeProcess
 	sent                int // messages to the consumers
 	added               int // messages to each lane of the outbox
+
+	sending, adding sync.Mutex // guard those numbers while instances run
 }
 
 // upgradeProcess is a running cmd/upgrade.
@@ -202,7 +177,7 @@ func newUpgrade(t *testing.T, store, driver string) *upgrade {
 func (u *upgrade) start(role string, releases []release) (started []upgradeProcess) {
 	u.Helper()
 	for _, r := range releases {
-		ctx, cancel := context.WithTimeout(u.Context(), 30*time.Minute) // The work grows with each release.
+		ctx, cancel := context.WithTimeout(u.Context(), 10*time.Minute)
 		u.Cleanup(cancel)
 		cmd := exec.CommandContext(ctx, r.service, role, u.store, u.url)
 		cmd.Stderr = u.Output()
@@ -233,17 +208,25 @@ func (u *upgrade) stop() {
 func (u *upgrade) tell(line string, processes ...upgradeProcess) {
 	u.Helper()
 	for _, p := range processes {
-		if _, err := fmt.Fprintln(p.input, line); err != nil || !p.echoes.Scan() {
-			u.Fatalf("%s did not echo %s: %v", p.name, line, err)
+		if err := p.tell(line); err != nil {
+			u.Fatal(err)
 		}
 	}
 }
+
+func (p upgradeProcess) tell(line string) error {
+	if _, err := fmt.Fprintln(p.input, line); err != nil || !p.echoes.Scan() {
+		return errors.Join(fmt.Errorf("%s did not echo %s", p.name, line), err)
+	}
+	return nil
+}
+
+const message = `{"id":%d}`
 
 // deliver gives each consumer some new messages, and then all consumers every
 // message so far. Each message must have one effect.
 func (u *upgrade) deliver() {
 	u.Helper()
-	const message = `{"id":%d}`
 	for range 3 * len(u.consumers) {
 		u.tell(fmt.Sprintf(message, u.sent), u.consumers[u.sent%len(u.consumers)])
 		u.sent++
@@ -292,16 +275,11 @@ func (u *upgrade) scheduleForLater() {
 // while they add more. Each message must be published once, in its lane's order.
 func (u *upgrade) relay() {
 	u.Helper()
-	if len(u.outboxes) == 0 {
-		return
-	}
 	finish := func(relays ...upgradeProcess) {
 		u.Helper()
-		kit.Eventually(u.T, time.Minute, "an empty outbox", func() bool { return u.count("select count(*) from inbox_outbox") == 0 })
+		u.awaitEmptyOutbox()
 		u.tell("stop", relays...)
-		u.wantCount("select count(*) from published", u.added*len(upgradeLanes))
-		u.wantCount("select count(distinct id) from published", u.added*len(upgradeLanes))
-		u.wantCount("select count(*) from published where body <> arrival", 0)
+		u.wantPublished()
 	}
 	for _, p := range u.outboxes {
 		u.addToOutbox()
@@ -314,6 +292,18 @@ func (u *upgrade) relay() {
 	u.tell("start", u.outboxes...)
 	u.addToOutbox()
 	finish(u.outboxes...)
+}
+
+func (u *upgrade) awaitEmptyOutbox() {
+	u.Helper()
+	kit.Eventually(u.T, time.Minute, "an empty outbox", func() bool { return u.count("select count(*) from inbox_outbox") == 0 })
+}
+
+func (u *upgrade) wantPublished() {
+	u.Helper()
+	u.wantCount("select count(*) from published", u.added*len(upgradeLanes))
+	u.wantCount("select count(distinct id) from published", u.added*len(upgradeLanes))
+	u.wantCount("select count(*) from published where body <> arrival", 0)
 }
 
 // wantEqualIDs lets each release handle one message, as if a failover had lost the commit before.
@@ -354,5 +344,12 @@ func (u *upgrade) wantCommand(r release, output string, args ...string) {
 	u.Helper()
 	if got := kit.MustRun(u.T, r.command, append(args, "--json", "--database", u.url)...); !strings.Contains(got, output) {
 		u.Fatalf("ackafter %q of %s printed %s, want %s", args, r.name, got, output)
+	}
+}
+
+func (u *upgrade) wantFailure(output, program string, args ...string) {
+	u.Helper()
+	if got, err := exec.CommandContext(u.Context(), program, args...).CombinedOutput(); err == nil || !strings.Contains(string(got), output) {
+		u.Fatalf("%s %q printed %s (%v), want a failure with %q", program, args, got, err, output)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
+	"github.com/ackafter/ackafter/migrations"
 )
 
 const (
@@ -30,21 +30,18 @@ const (
 	sumOfCheckpoints = "select coalesce(sum(position), 0) from inbox_checkpoints where name like 'kafka:%'"
 )
 
-// This tree shares a Kafka group and a database with 0.5.0, the last release without checkpoints.
+// This tree shares a Kafka group and a database with the last release.
 func TestUpgradeInOneKafkaGroup(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)
-	role := map[string]string{"cmd/upgrade/kafka.go": string(kit.OrFatal(os.ReadFile("../cmd/upgrade/kafka.go"))(t))}
-	trees := strings.Split(kit.MustRun(t, "../../tools/checkout-release"), "\n")
-	old := buildRelease(t, "0.5.0", trees[4], role)
-	current := buildRelease(t, "this tree", "../..", role)
+	old, current := buildBoth(t)
 	g := newSharedGroup(t)
 
-	t.Log("a rolling upgrade, with the migration in its middle")
-	g.wantCommand(old, `"to": 11`, "migrate", "up")
+	t.Log("the migration, and a rolling upgrade")
+	g.wantCommand(old, `"to"`, "migrate", "up")
 	before := g.join(old)
+	g.migrateUnderTraffic(current)
 	after := g.join(current)
-	g.wantCommand(current, fmt.Sprintf(`"to": %d`, current.version), "migrate", "up")
 	kit.Eventually(t, time.Minute, "a checkpoint", func() bool { return g.count(sumOfCheckpoints) > 0 })
 	g.sendUntilAllWork(before, after)
 	before.leave()
@@ -54,10 +51,9 @@ func TestUpgradeInOneKafkaGroup(t *testing.T) {
 	before = g.join(old)
 	g.sendUntilAllWork(before, after)
 	after.leave()
-	stale := g.count(sumOfCheckpoints)
 	g.send()
 	before.leave()
-	g.wantCount(sumOfCheckpoints, stale)
+	g.wantCount(sumOfCheckpoints, g.sent)
 
 	t.Log("the releases take turns, and neither reads a message again")
 	for _, r := range []release{current, old, current} {
@@ -123,6 +119,21 @@ func (g *sharedGroup) join(r release) *releaseMember {
 	g.Cleanup(m.leave)
 	g.sendUntilAllWork(m)
 	return m
+}
+
+func (g *sharedGroup) migrateUnderTraffic(r release) {
+	g.Helper()
+	cmd := exec.CommandContext(g.Context(), r.command, "migrate", "up", "--database", g.url)
+	cmd.Stderr = g.Output()
+	done := make(chan error, 1)
+	go func() { done <- cmd.Run() }()
+	for len(done) == 0 {
+		g.send()
+	}
+	if err := <-done; err != nil {
+		g.Fatal(err)
+	}
+	g.wantCount("select applied from inbox_schema", migrations.Version)
 }
 
 func (g *sharedGroup) sendUntilAllWork(members ...*releaseMember) {

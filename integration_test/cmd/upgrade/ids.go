@@ -13,25 +13,33 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 )
 
-// This file may use only the API of the third release, and is left out when building earlier ones.
 // The role "answer" handles a message that is always the same, adds an answer to the outbox, and exits.
 func init() {
 	roles["answer"] = role{
-		onPgx: func(store *inboxpgx.Store, _ *pgxpool.Pool) error { return answer[pgx.Tx](store, store) },
-		onSQL: func(store *inboxsql.Store, _ *sql.DB) error { return answer[*sql.Tx](store, store) },
+		onPgx: func(store *inboxpgx.Store, _ *pgxpool.Pool) error {
+			box, err := outbox.New(store, nil)
+			if err != nil {
+				return err
+			}
+			return answer[pgx.Tx](store, box)
+		},
+		onSQL: func(store *inboxsql.Store, _ *sql.DB) error {
+			box, err := outbox.New(store, nil)
+			if err != nil {
+				return err
+			}
+			return answer[*sql.Tx](store, box)
+		},
 	}
 }
 
-func answer[Tx any](in inbox.Store[Tx], out inbox.Store[Tx]) error {
-	box, err := outbox.New(out, nil)
-	if err != nil {
-		return err
-	}
-	consumer, err := inbox.New(in, "answers", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, _ *inbox.Message) error {
+func answer[Tx any](store inbox.Store[Tx], box *outbox.Outbox[Tx]) error {
+	consumer, err := inbox.New(store, "answers", keyfunc.JSON("id"), func(ctx context.Context, tx Tx, _ *inbox.Message) error {
 		return box.Add(ctx, tx, outbox.Message{Destination: "answers", Headers: broker.Headers{{Name: "type", Value: []byte("paid")}}})
 	}, nil)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// This file may use only the API of 0.5.0.
+// The command line
 //
 //	upgrade kafka inboxpgx DATABASE TOPIC BROKER...
 //

@@ -1,10 +1,11 @@
-// Command upgrade is the service that TestRollingUpgrade builds against several
-// releases. This file may use only the API of the first one.
+// Command upgrade is the service that TestRollingUpgrade builds against the last
+// release and this tree, so it may use only the public API that both have.
 //
 //	upgrade consume inboxpgx|inboxsql DATABASE
 //
 // consumes each line of standard input as a message, and echoes the line after
-// the ack. outbox.go and ids.go add other roles.
+// the ack. The other files add other roles. Each role first calls Migrate, unless
+// --no-migrate follows.
 package main
 
 import (
@@ -14,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -77,6 +79,9 @@ func (r role) runOnPgx(url string) error {
 	if err != nil {
 		return err
 	}
+	if err := migrate(store.Migrate); err != nil {
+		return err
+	}
 	return r.onPgx(store, pool)
 }
 
@@ -84,7 +89,7 @@ func (r role) runOnSQL(url string) error {
 	driver := "pgx"
 	if path, ok := strings.CutPrefix(url, "sqlite:"); ok {
 		driver = "sqlite"
-		// Two processes of each release compete for the write lock, which SQLite does not grant in order.
+		// Several processes compete for the write lock, which SQLite does not grant in order.
 		url = strings.Replace(inboxsql.SQLiteDSN(path), "busy_timeout(5000)", "busy_timeout(60000)", 1)
 	}
 	if strings.Contains(url, "@tcp(") {
@@ -99,7 +104,17 @@ func (r role) runOnSQL(url string) error {
 	if err != nil {
 		return err
 	}
+	if err := migrate(store.Migrate); err != nil {
+		return err
+	}
 	return r.onSQL(store, db)
+}
+
+func migrate(run func(context.Context) error) error {
+	if slices.Contains(os.Args, "--no-migrate") {
+		return nil
+	}
+	return run(context.Background())
 }
 
 func consume[Tx any](store inbox.Store[Tx], handler inbox.Handler[Tx]) error {

@@ -16,27 +16,35 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/outbox"
 )
 
-// This file may use only the API of the second release, and is left out when building the first.
 // The role "outbox" obeys these lines of standard input, and echoes each when it is done:
 //
 //	add KEY BODY   commits a message
 //	start          starts the relay, which publishes to the table "published"
 //	stop           stops the relay
 func init() {
+	config := &outbox.Config{PollInterval: 20 * time.Millisecond}
 	roles["outbox"] = role{
 		onPgx: func(store *inboxpgx.Store, pool *pgxpool.Pool) error {
-			return serveOutbox(store, stdlib.OpenDBFromPool(pool), func(ctx context.Context, fn func(pgx.Tx) error) error {
+			box, err := outbox.New(store, config)
+			if err != nil {
+				return err
+			}
+			return serveOutbox(box, stdlib.OpenDBFromPool(pool), func(ctx context.Context, fn func(pgx.Tx) error) error {
 				return pgx.BeginFunc(ctx, pool, fn)
 			})
 		},
 		onSQL: func(store *inboxsql.Store, db *sql.DB) error {
-			return serveOutbox(store, db, func(ctx context.Context, fn func(*sql.Tx) error) error {
+			box, err := outbox.New(store, config)
+			if err != nil {
+				return err
+			}
+			return serveOutbox(box, db, func(ctx context.Context, fn func(*sql.Tx) error) error {
 				tx, err := db.BeginTx(ctx, nil)
 				if err != nil {
 					return err
@@ -50,12 +58,9 @@ func init() {
 	}
 }
 
-func serveOutbox[Tx any](store inbox.Store[Tx], db *sql.DB, transact func(context.Context, func(Tx) error) error) error {
+func serveOutbox[Tx any](box *outbox.Outbox[Tx], db *sql.DB, transact func(context.Context, func(Tx) error) error) error {
 	const destination = "orders"
-	box, err := outbox.New(store, &outbox.Config{PollInterval: 20 * time.Millisecond})
-	if err != nil {
-		return err
-	}
+	var err error
 	ctx := context.Background()
 	var stop func() error
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
