@@ -34,6 +34,7 @@ vet:
 
 compat:
 	@tools/check-compat
+	@go -C tools run ./releasedcode -build
 
 # The linter of the pinned version: the one on the PATH, else one built here.
 LINTER = $(or $(shell linter=$$(command -v golangci-lint) && \

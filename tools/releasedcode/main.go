@@ -1,0 +1,108 @@
+// Command releasedcode builds and runs the last release's examples, recipes and the code of its manual against the
+// working tree:
+//
+//	go -C tools run ./releasedcode [-build] [-module FOLDER] [-- FLAG OF GO TEST...]
+//
+// It takes from the release only that code, the tests that run it, and the declarations that those need. They get
+// another module path, so the compiler lets them use only the public API of the working tree. exceptions.txt applies
+// the upgrade steps to them.
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// options say what a check does.
+type options struct {
+	repository string
+	buildOnly  bool
+	module     string // "" for all
+	testFlags  []string
+	output     io.Writer
+}
+
+func main() {
+	o := options{repository: "..", output: os.Stdout}
+	flag.BoolVar(&o.buildOnly, "build", false, "only compile")
+	flag.StringVar(&o.module, "module", "", "check only the module in this folder, such as . or recipes")
+	flag.Parse()
+	o.testFlags = flag.Args()
+	if err := check(context.Background(), o); err != nil {
+		fmt.Fprintln(os.Stderr, "releasedcode:", err)
+		os.Exit(1)
+	}
+}
+
+func check(ctx context.Context, o options) error {
+	today, err := filepath.Abs(o.repository)
+	if err != nil {
+		return err
+	}
+	tree, modules, err := prepare(ctx, today)
+	if err != nil {
+		return err
+	}
+	_, _ = fmt.Fprintln(o.output, "The released code is in", tree)
+	// -p 2: the packages share the servers.
+	args := append([]string{"test", "-mod=mod", "-vet=off", "-count=1", "-p=2", "-timeout=30m", "./..."}, o.testFlags...)
+	if o.buildOnly {
+		args = []string{"list", "-mod=mod", "-test", "-export", "-f", "{{/* Nothing is printed, and nothing is linked. */}}", "./..."}
+	}
+	var failures []error
+	checked := 0
+	for _, module := range modules {
+		if o.module != "" && o.module != module {
+			continue
+		}
+		checked++
+		cmd := exec.CommandContext(ctx, "go", args...)
+		cmd.Dir = filepath.Join(tree, module)
+		cmd.Env = append(os.Environ(), "ACKAFTER_TEST_FULL=", "ACKAFTER_TEST_SOAK=") // The usual sizes are enough.
+		cmd.Stdout = o.output
+		cmd.Stderr = o.output
+		if err := cmd.Run(); err != nil {
+			failures = append(failures, fmt.Errorf("module %s: %w", module, err))
+		}
+	}
+	if checked == 0 {
+		return fmt.Errorf("the modules are %q", modules)
+	}
+	return errors.Join(failures...)
+}
+
+// prepare writes the released code to a folder, and returns that and the folders of its modules.
+func prepare(ctx context.Context, today string) (tree string, modules []string, err error) {
+	checkout := exec.CommandContext(ctx, filepath.Join(today, "tools/checkout-release"))
+	checkout.Stderr = os.Stderr
+	printed, err := checkout.Output()
+	if err != nil {
+		return "", nil, fmt.Errorf("check out the release: %w", err)
+	}
+	folder := strings.TrimSpace(string(printed))
+	r, err := readRelease(os.DirFS(folder))
+	if err != nil {
+		return "", nil, err
+	}
+	list, listErr := os.ReadFile(filepath.Join(today, "tools/releasedcode/exceptions.txt"))
+	changelog, changelogErr := os.ReadFile(filepath.Join(today, "CHANGELOG.md"))
+	if err := errors.Join(listErr, changelogErr); err != nil {
+		return "", nil, err
+	}
+	kept, err := r.choose(string(list), string(changelog))
+	if err != nil {
+		return "", nil, err
+	}
+	// The path stays the same from run to run, because Go's build cache knows a package by its path.
+	tree = fmt.Sprintf("%s-on-%.4x", folder, sha256.Sum256([]byte(today)))
+	modules, err = r.write(kept, tree, today)
+	return tree, modules, err
+}
