@@ -15,6 +15,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,7 +65,7 @@ func check(ctx context.Context, o options) error {
 			continue
 		}
 		checked++
-		cmd := exec.CommandContext(ctx, "go", args...)
+		cmd := exec.CommandContext(ctx, "go", args...) //nolint:gosec // G204: the caller chooses the flags.
 		cmd.Dir = filepath.Join(tree, module)
 		cmd.Env = append(os.Environ(), "ACKAFTER_TEST_FULL=", "ACKAFTER_TEST_SOAK=") // The usual sizes are enough.
 		cmd.Stdout = o.output
@@ -81,7 +82,7 @@ func check(ctx context.Context, o options) error {
 
 // prepare writes the released code to a folder, and returns that and the folders of its modules.
 func prepare(ctx context.Context, today string) (tree string, modules []string, err error) {
-	checkout := exec.CommandContext(ctx, filepath.Join(today, "tools/checkout-release"))
+	checkout := exec.CommandContext(ctx, filepath.Join(today, "tools/checkout-release")) //nolint:gosec // G204: a script of this repository.
 	checkout.Stderr = os.Stderr
 	printed, err := checkout.Output()
 	if err != nil {
@@ -92,8 +93,8 @@ func prepare(ctx context.Context, today string) (tree string, modules []string, 
 	if err != nil {
 		return "", nil, err
 	}
-	list, listErr := os.ReadFile(filepath.Join(today, "tools/releasedcode/exceptions.txt"))
-	changelog, changelogErr := os.ReadFile(filepath.Join(today, "CHANGELOG.md"))
+	list, listErr := fs.ReadFile(os.DirFS(today), "tools/releasedcode/exceptions.txt")
+	changelog, changelogErr := fs.ReadFile(os.DirFS(today), "CHANGELOG.md")
 	if err := errors.Join(listErr, changelogErr); err != nil {
 		return "", nil, err
 	}

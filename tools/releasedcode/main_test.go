@@ -10,6 +10,7 @@ import (
 )
 
 func TestReleasedCodeRuns(t *testing.T) {
+	t.Parallel()
 	if os.Getenv("ACKAFTER_TEST_FULL") == "" {
 		t.Skip("needs the full tier, such as `make test-compat`")
 	}
@@ -88,6 +89,7 @@ func writtenCode(t *testing.T, list string) (string, error) {
 }
 
 func TestWhatIsBuilt(t *testing.T) {
+	t.Parallel()
 	const step = "step: Call New instead of Old\n"
 	for name, row := range map[string]struct {
 		list       string
@@ -106,6 +108,7 @@ func TestWhatIsBuilt(t *testing.T) {
 		"a rewritten test": {"scaffolding: why\nrewrite inbox TestRuns func TestNew() { shown() }", []string{"TestNew"}, []string{"TestRuns", "Used"}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			code, err := writtenCode(t, row.list)
 			if err != nil {
 				t.Fatal(err)
@@ -125,6 +128,7 @@ func TestWhatIsBuilt(t *testing.T) {
 }
 
 func TestRefusedExceptions(t *testing.T) {
+	t.Parallel()
 	for list, want := range map[string]string{
 		"step: Not there":                                      "CHANGELOG.md lack",
 		"step: An earlier step":                                "CHANGELOG.md lack",

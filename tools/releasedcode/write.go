@@ -41,7 +41,7 @@ func (r *release) write(kept declSet, tree, today string) (modules []string, err
 		}
 		hasCode[module] = true
 	}
-	sums, err := os.ReadFile(filepath.Join(today, "go.sum")) // Today's code may require newer libraries.
+	sums, err := fs.ReadFile(os.DirFS(today), "go.sum") // Today's code may require newer libraries.
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (r *release) write(kept declSet, tree, today string) (modules []string, err
 	}
 	for name, text := range content {
 		name = filepath.Join(tree, name)
-		// Some of the files are scripts.
+		//nolint:gosec // G306: some of the files are scripts.
 		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(text), 0o700)); err != nil {
 			return nil, err
 		}
