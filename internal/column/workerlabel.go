@@ -3,7 +3,7 @@ package column
 import "strings"
 
 // This file alone encodes and decodes the labels that follow the worker's name in the column inbox.worker. They
-// decide whether a message runs, and are a stored format. Earlier releases only display that column.
+// decide whether a message runs, and are a stored format.
 
 const corrected = " [corrected]"
 

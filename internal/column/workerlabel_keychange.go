@@ -7,7 +7,7 @@ import (
 )
 
 // While its key function changes, a consumer writes two rows for a message: its own under the new key, and an alias row under
-// the previous key. Each names the other in a label. For an earlier release, an alias row is an ordinary handled key.
+// the previous key. Each names the other in a label.
 
 // KeyChangeStart begins every label of a key change.
 const KeyChangeStart = " [key change "

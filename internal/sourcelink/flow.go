@@ -10,7 +10,7 @@ import (
 
 // This file finds the sources that the loop has to notify of a pause.
 //
-// A wrapper that was written before broker.FlowFollower hides that interface. On RabbitMQ a pause would then use up
+// A user's wrapper of a source may hide broker.FlowFollower. On RabbitMQ a pause would then use up
 // the messages' delivery limit. So that source also registers through the context of Receive, which wrappers pass on.
 
 // Followers holds the sources of one Run. The zero value is ready for Start.

@@ -12,7 +12,7 @@ import (
 // provisional: its metadata ends with startSuffix and the offset. The partition's next owner then still compares the
 // offset with the checkpoint, and does not mistake it for an operator's choice.
 //
-// Releases up to 0.7.0 treat that metadata as another client's. This is a stored format.
+// This is a stored format.
 const startSuffix = " start="
 
 // BeginWithoutOffset is Begin for a partition in which the group has no offset. offset is the start or the end of the log.

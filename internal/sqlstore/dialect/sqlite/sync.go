@@ -6,7 +6,7 @@ import (
 )
 
 // judgeSync finds the settings under which synchronous=FULL does not make a commit survive a power cut on
-// the operating system goos. Earlier releases accepted them, so settings.validate does too.
+// the operating system goos. settings.validate accepts them.
 func (f *facts) judgeSync(goos string) (found pgadvice.Findings) {
 	const full = 2
 	if f.file == "" {
