@@ -14,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
 	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -65,8 +66,9 @@ type part struct {
 	health inbox.HealthReporter
 	loops  []func(ctx context.Context) error
 
-	consumer consumer  // nil for a middleware and the outbox
-	keys     *keyCheck // nil unless the part serves requests
+	uses     tables.Use // what it does with the tables
+	consumer consumer   // nil for a middleware and the outbox
+	keys     *keyCheck  // nil unless the part serves requests
 
 	opening atomic.Int64 // the openers that have not returned
 }

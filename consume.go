@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
 	"github.com/ackafter/ackafter/internal/primitives"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sourcelink"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
@@ -33,27 +34,29 @@ type consumer interface {
 // name scopes the keys. Keep it for the life of the service: under a new name, every duplicate runs again. Give each
 // consumer a Kafka group or a queue of its own; Run fails if two consumers of the App share one.
 func (a *App[Tx]) Consume(name string, open Opener, key keyfunc.Func, handler inbox.Handler[Tx], cfg *inbox.Config) {
-	c, err := inbox.New(a.store, name, key, handler, a.inboxConfig(cfg))
-	a.addConsumer(name, open, c, err)
+	cfg = a.inboxConfig(cfg)
+	c, err := inbox.New(a.store, name, key, handler, cfg)
+	a.addConsumer(name, open, consumerUses(cfg), c, err)
 }
 
 // ConsumeBulk is Consume for a handler that takes all new messages of a batch, see inbox.NewBulk.
 func (a *App[Tx]) ConsumeBulk(name string, open Opener, key keyfunc.Func, handler inbox.BulkHandler[Tx], cfg *inbox.Config) {
-	c, err := inbox.NewBulk(a.store, name, key, handler, a.inboxConfig(cfg))
-	a.addConsumer(name, open, c, err)
+	cfg = a.inboxConfig(cfg)
+	c, err := inbox.NewBulk(a.store, name, key, handler, cfg)
+	a.addConsumer(name, open, consumerUses(cfg), c, err)
 }
 
 // Pipeline is Consume for a handler that calls other services in steps, see pipeline.New.
 func (a *App[Tx]) Pipeline(name string, open Opener, key keyfunc.Func, handler pipeline.Handler[Tx], cfg *pipeline.Config) {
 	store, ok := a.store.(inbox.Store[Tx])
 	if !ok {
-		a.addConsumer(name, open, nil, fmt.Errorf("the store %T is no pipeline.Store", a.store))
+		a.addConsumer(name, open, 0, nil, fmt.Errorf("the store %T is no pipeline.Store", a.store))
 		return
 	}
 	withApp := copyOf(cfg)
 	withApp.Inbox = a.inboxConfig(withApp.Inbox)
 	c, err := pipeline.New(store, name, key, handler, &withApp)
-	a.addConsumer(name, open, c, err)
+	a.addConsumer(name, open, consumerUses(withApp.Inbox), c, err)
 }
 
 // AlsoConsume gives the consumer of this name a further source, as while a service changes brokers. An event that arrives
@@ -69,8 +72,8 @@ func (a *App[Tx]) AlsoConsume(name string, open Opener) {
 	}
 }
 
-func (a *App[Tx]) addConsumer(name string, open Opener, c consumer, err error) {
-	p := &part{kind: kindConsumer, name: name}
+func (a *App[Tx]) addConsumer(name string, open Opener, uses tables.Use, c consumer, err error) {
+	p := &part{kind: kindConsumer, name: name, uses: uses}
 	if err == nil {
 		p.consumer = c
 		p.health = c

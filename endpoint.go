@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
 )
 
@@ -68,7 +68,7 @@ func newKeyCheck(form health.KeyForm) *keyCheck {
 	return &keyCheck{form: form, lock: make(chan struct{}, 1)}
 }
 
-// checkKeys checks the tables, and that p's stored keys have the form that p derives, until that has succeeded once. It
+// checkKeys checks the tables and the privileges, and that p's stored keys have the form that p derives, until that has succeeded once. It
 // stops the App if either needs an operator. Run must have started.
 func (a *App[Tx]) checkKeys(ctx context.Context, p *part) error {
 	select {
@@ -85,7 +85,7 @@ func (a *App[Tx]) checkKeys(ctx context.Context, p *part) error {
 	}
 	checkCtx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if err := a.store.Check(checkCtx); isSetupError(err) {
+	if err := health.CheckStart(checkCtx, a.store, p.uses); driver.IsSetupError(err) {
 		a.fail(&fatalError{fmt.Errorf("%s: %w", p, err)})
 		return errMisconfigured
 	} else if err != nil {
@@ -111,8 +111,4 @@ func (a *App[Tx]) hasFailed() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.failure != nil
-}
-
-func isSetupError(err error) bool {
-	return errors.Is(err, inbox.ErrNoSchema) || errors.Is(err, inbox.ErrSchemaVersion)
 }

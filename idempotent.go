@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 )
 
 // SharedKeys is the caller for an endpoint whose callers may all see each other's responses, such as the services of one
@@ -63,7 +64,7 @@ func (a *App[Tx]) Middleware(name string, caller func(*http.Request) (string, er
 	c.Logger = cmp.Or(c.Logger, a.cfg.Logger)
 	c.Hooks = a.withTelemetry(c.Hooks)
 
-	p := &part{kind: kindMiddleware, name: name, keys: newKeyCheck(form)}
+	p := &part{kind: kindMiddleware, name: name, uses: tables.Claim | tables.Purge, keys: newKeyCheck(form)}
 	keys, err := idempotency.New(a.store, name, &c)
 	if err == nil {
 		p.health = keys

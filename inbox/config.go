@@ -179,9 +179,6 @@ type Config struct {
 	// OnLostCommits sets what happens if the database loses commits whose messages were acked.
 	//
 	// Default: LostCommitsRewind, but LostCommitsReport for a pipeline, whose steps would run again.
-	//
-	// It needs migration 12, and privileges on that migration's tables. Without them every policy is like
-	// LostCommitsIgnore.
 	OnLostCommits LostCommitsPolicy
 
 	// Filter reports whether the consumer wants a message.

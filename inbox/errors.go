@@ -19,6 +19,10 @@ var (
 	// and Process return it, as a *SchemaVersionError.
 	ErrSchemaVersion = driver.ErrSchemaVersion
 
+	// ErrPrivilege: the database role lacks a privilege that a consumer, the idempotency middleware or a relay
+	// needs. Run, Process and Park return it. The error's text has the GRANT statements for all that is missing.
+	ErrPrivilege = driver.ErrPrivilege
+
 	// ErrNotFound: the key or parked row does not exist. Lookup, GetParked and SaveResult return it.
 	ErrNotFound = driver.ErrNotFound
 

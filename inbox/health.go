@@ -63,9 +63,6 @@ type Health struct {
 	// PauseNearWindow means that a pause has lasted for half of Config.Retention. Keys expire during a pause
 	// too, and a waiting duplicate of an expired key runs again.
 	PauseNearWindow bool
-	// PausesUnreadable means that the database rejects reads of inbox_pauses, usually for a missing grant. An
-	// operator's pause then does not reach this process.
-	PausesUnreadable bool
 
 	// Postponed counts the messages, up to 1000, that this process has postponed and that still wait.
 	// PostponedSince is when the oldest of them began to wait, or zero.
@@ -116,7 +113,7 @@ type Health struct {
 	VacuumHold *VacuumHold
 
 	// OtherGroup is a group in which another live process reads the same topic under this consumer's name, or
-	// empty. Each message then runs in only one of the groups. It needs migration 10.
+	// empty. Each message then runs in only one of the groups.
 	OtherGroup string
 
 	// SharedGroup is the consumer's Kafka group if a consumer with another database reads in it, or did until recently.
@@ -200,7 +197,7 @@ type OutboxHealth struct {
 	// Pause is the operator's pause of the destination, or nil. It leaves the outbox ready.
 	Pause *driver.Pause
 	// OtherTarget is where another live relay sends this destination, if that differs from this one's target.
-	// Each message then reaches only one of them. It needs migration 10.
+	// Each message then reaches only one of them.
 	OtherTarget string
 }
 
@@ -380,7 +377,6 @@ func (c *Consumer[Tx]) Health() Health {
 	}
 	h.Pauses = append(h.Pauses, c.gate.Pauses()...)
 	h.PauseNearWindow = slices.ContainsFunc(h.Pauses, c.isNearWindow)
-	h.PausesUnreadable = c.gate.Unreadable()
 	h.AtConnectionLimit = c.gate.RecentlyAtLimit()
 	h.MessagesLost = errors.Is(h.SourceErr, sourcelink.ErrSurvivedLoss)
 	for _, endpoint := range health.ResponsesOf(c).Health() {

@@ -71,7 +71,6 @@ type consumerResponse struct {
 	State            State             `json:"state"`
 	Runs             int               `json:"runs"`
 	Work             workResponse      `json:"work,omitzero"`
-	PausesUnreadable bool              `json:"pauses_unreadable,omitempty"`
 	Paused           bool              `json:"paused"`
 	PausedSeconds    float64           `json:"paused_seconds,omitempty"`
 	Pauses           []pauseResponse   `json:"pauses,omitempty"`
@@ -180,7 +179,7 @@ func answer(consumers []HealthReporter, details bool) healthResponse {
 
 func consumerHealth(h Health, details bool) consumerResponse {
 	c := consumerResponse{
-		Consumer: h.Consumer, State: h.State, Runs: h.Runs, Work: newWorkResponse(h.Work, details), PausesUnreadable: h.PausesUnreadable,
+		Consumer: h.Consumer, State: h.State, Runs: h.Runs, Work: newWorkResponse(h.Work, details),
 		Paused: h.Paused, PausedSeconds: secondsSince(h.PausedSince),
 		Postponed: h.Postponed, PostponedSeconds: secondsSince(h.PostponedSince),
 		InFlight: h.InFlight, InFlightBytes: h.InFlightBytes, OldestSeconds: secondsSince(h.OldestInFlight),

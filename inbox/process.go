@@ -32,7 +32,7 @@ const processTries = 3
 //   - ErrPoolFull, if other handlers or the application keep all connections; try again later
 //   - ErrPaused; try again after RetryDelay, and do not count it as a failed delivery
 //   - ErrTxEnded, if the handler ended the transaction; its effects are then unknown
-//   - ErrNoSchema, ErrSchemaVersion or a *KeyDefinitionError
+//   - ErrNoSchema, ErrSchemaVersion, ErrPrivilege or a *KeyDefinitionError
 //   - the error of ctx or of the database
 //
 // If COMMIT gets no response, Process claims the key again to find out what happened. The error
@@ -42,7 +42,7 @@ func (c *Consumer[Tx]) Process(ctx context.Context, m *broker.Message) (Result, 
 	if m == nil {
 		return Result{}, asFinal(ctx, errors.New("inbox: process: message must not be nil"))
 	}
-	if err := c.prepareToRun(ctx); err != nil {
+	if err := c.prepareToRun(ctx, c.callUses()); err != nil {
 		return Result{}, err
 	}
 	return c.process(ctx, c.newTask(m, nil))

@@ -36,22 +36,9 @@ import (
 	"strings"
 )
 
-// Version is the newest version of the tables that this release knows: the
-// number of the last file.
+// Version is the version of the tables that this release needs: the number of the last
+// file. It also runs on newer tables, unless their migration has excluded it.
 const Version = 14
-
-// MinVersion is the oldest version of the tables that this release runs on.
-// Each migration after it is required only by the features that use it.
-const MinVersion = 7
-
-// OutboxVersion is the migration that package outbox needs.
-const OutboxVersion = 8
-
-// FlowVersion is the migration that stored pauses and scheduled outbox messages need.
-const FlowVersion = 9
-
-// OnCallVersion is the migration that the reports of instances and the stored actions of operators need.
-const OnCallVersion = 10
 
 // GooseTable is where "ackafter migrate" and the stores' Migrate record their
 // versions, in goose's form. It is not goose's default, which may be in use for your own

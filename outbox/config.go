@@ -30,7 +30,7 @@ type Config struct {
 	// the same, so set Identity for a clone that runs beside its original. Set it too if a database that
 	// is rebuilt from empty tables must repeat its ids.
 	//
-	// Without migration 11, and if a consumer ran before it, the default is "legacy". That identity keeps
+	// If a consumer ran before migration 11, the default is "legacy". That identity keeps
 	// the ids of the release before, which are equal in all databases and do not depend on Message.Headers,
 	// Message.Tenant or scheduling. The first Add in a handler then logs a warning, unless Identity is set.
 	Identity string

@@ -3,7 +3,6 @@ package outbox
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -30,22 +28,12 @@ const (
 // backlog, an outage or a pause does not delay it.
 func (r *relay) moveDue(ctx context.Context, senders map[string]*sender) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
-	logged := false
 	var pacer retry.PollPacer
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
 		started := time.Now()
 		moved, err := r.moveOnce(ctx, senders, &pacer)
+		r.access.Note(err)
 		switch took := time.Since(started); {
-		case isSetupError(err):
-			delay = max(r.cfg.PollInterval, pauseInterval)
-			err = nil
-		case sqlstate.IsDenied(err):
-			if !logged {
-				r.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this relay sends no scheduled messages", slog.Any("error", err))
-			}
-			delay = sqlstate.DeniedDelay
-			logged = true
-			err = nil
 		case err != nil:
 			delay = backoff.Next()
 		case moved == movedBacklog:

@@ -60,7 +60,6 @@ func (t *healthTracker) snapshot() inbox.Health {
 	database := t.monitor.State()
 	h.RestrictedTables = database.Restricted
 	h.VacuumHold = (*inbox.VacuumHold)(database.Hold)
-	h.PausesUnreadable = t.pauses.denied.Load()
 	for _, name := range slices.Sorted(maps.Keys(t.destinations)) {
 		d := t.destinations[name]
 		d.Throttled = d.throttle.Recent()

@@ -9,8 +9,8 @@ import (
 
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // pauseInterval is the time between two reads of the stored pauses.
@@ -18,15 +18,13 @@ const pauseInterval = 2 * time.Second
 
 // pauses holds the last known pauses of destinations. Its methods may be called concurrently.
 type pauses struct {
-	store   driver.Pauser // nil if the store keeps none
+	store   driver.Pauser
 	log     *slog.Logger
 	resumed chan struct{}
 	known   atomic.Pointer[map[string]driver.Pause] // by destination
-	denied  atomic.Bool                             // the last read lacked a privilege
 	missed  atomic.Bool                             // see readIfMissed
 
-	reading  chan struct{} // a lock whose wait a context can end
-	deniedAt time.Time
+	reading chan struct{} // a lock whose wait a context can end
 }
 
 func newPauses(store driver.Pauser, log *slog.Logger) *pauses {
@@ -51,10 +49,11 @@ func (p *pauses) without(senders map[string]*sender) map[string]*sender {
 }
 
 // follow reads the pauses until ctx is canceled.
-func (p *pauses) follow(ctx context.Context) {
+func (p *pauses) follow(ctx context.Context, access *health.Access) {
 	for retry.Sleep(ctx, pauseInterval) {
 		callCtx, cancel := context.WithTimeout(ctx, statementTimeout)
 		if err := p.read(callCtx); err != nil && ctx.Err() == nil { // Polls report the database's failures.
+			access.Note(err)
 			p.log.LogAttrs(ctx, slog.LevelDebug, "outbox: reading the pauses failed", slog.Any("error", err))
 		}
 		cancel()
@@ -78,7 +77,7 @@ func (p *pauses) readIfMissed(ctx context.Context) {
 	}
 }
 
-// read updates the pauses, and keeps them after a failure. A missing migration or privilege is no error.
+// read updates the pauses, and keeps them after a failure.
 func (p *pauses) read(ctx context.Context) error {
 	select {
 	case p.reading <- struct{}{}:
@@ -86,23 +85,12 @@ func (p *pauses) read(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if time.Since(p.deniedAt) < sqlstate.DeniedDelay {
-		return nil
-	}
 	all, err := p.store.Pauses(ctx, false)
-	if sqlstate.IsDenied(err) {
-		if p.deniedAt.IsZero() {
-			p.log.LogAttrs(ctx, slog.LevelWarn, "outbox: this role lacks a grant, so this process does not see pauses", slog.Any("error", err))
-		}
-		p.deniedAt = time.Now()
-		p.denied.Store(true)
-		return nil
-	} else if err != nil && !isSetupError(err) {
+	if err != nil {
 		p.missed.Store(true)
 		return err
 	}
 	defer p.missed.Store(false)
-	p.denied.Store(false)
 	now := map[string]driver.Pause{}
 	for _, pause := range all {
 		if pause.Destination != "" {

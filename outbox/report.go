@@ -15,7 +15,7 @@ import (
 // report sends the heartbeats with the state and the target of each destination, until ctx is canceled.
 func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, senders map[string]*sender, failure func() error) {
 	reporter := health.Heartbeat{
-		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox", Failure: failure,
+		Store: store, Worker: process.Name(), Log: r.cfg.Logger, Package: "outbox", Failure: failure, Access: &r.access,
 		DatabaseIsDown: func() bool { return r.health.snapshot().Paused },
 		OnClash:        func(own *driver.Instance, target string) { r.health.clashes(own.Destination, target) },
 		Describe: func(ctx context.Context) (all []driver.Instance) {
@@ -27,7 +27,7 @@ func (r *relay) report(ctx context.Context, store driver.InstanceRecorder, sende
 				}
 				target := health.Describe(ctx, *s.target.Load())
 				i := driver.Instance{Destination: d.Destination, Endpoints: target.Endpoints, Lag: -1}
-				i.Pause = workstate.PauseReport(d.Pause != nil, h.PausesUnreadable)
+				i.Pause = workstate.PauseReport(d.Pause != nil)
 				workstate.Set(&i, d.Work)
 				all = append(all, i)
 			}

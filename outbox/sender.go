@@ -58,7 +58,7 @@ func (s *sender) drain(ctx context.Context) {
 	backoff := retry.Backoff{Most: maxOutageDelay}
 	for s.active(ctx) {
 		switch more, err := s.sendPass(ctx); {
-		case err != nil && !isSetupError(err): // The next poll ends Run with a setup error.
+		case err != nil && !driver.IsSetupError(err): // The next poll ends Run with a setup error.
 			backoff.Sleep(ctx)
 		case !more:
 			return

@@ -6,7 +6,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/health"
 )
 
 // watch counts the backlog of an Outbox that adds messages without a Run, so that the log, Health and the
@@ -51,7 +51,7 @@ func (w *watch) count() {
 		return
 	}
 	empty, next, err := w.relay.count(context.Background())
-	if isSetupError(err) || sqlstate.IsDenied(err) {
+	if health.IsRejection(err) {
 		return // It stays active, so a role that may only insert is not rejected again and again.
 	}
 	w.mu.Lock()

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -16,7 +15,6 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/replay/file"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -33,15 +31,11 @@ Purges, migrations, rewinds and replays to a broker or a file are not stored. "f
 deletes a key's part of earlier actions, which lowers their counts.
 
 The command does not verify the name of --user. The dashboard stores that of its user.
-Actions need version 10 of the tables, and are kept for --action-retention. "ackafter forget"
+Actions are kept for --action-retention. "ackafter forget"
 erases what they hold of a message.`
 
-// acting returns the Admin for a change, which stores it with the user's name. If it cannot, a warning says why.
-func (p *program) acting(ctx context.Context, db *database, note string) *inboxadmin.Admin {
-	err := p.WithTimeout(ctx, db.admin.CheckActions)
-	if errors.Is(err, inbox.ErrSchemaVersion) || sqlstate.IsDenied(err) {
-		p.warnings = append(p.warnings, fmt.Sprintf("Your name was not stored with this action: %v", err))
-	}
+// acting returns the Admin for a change, which stores it with the user's name.
+func (p *program) acting(db *database, note string) *inboxadmin.Admin {
 	return db.admin.As(p.userName(), cmp.Or(note, p.note))
 }
 
@@ -61,11 +55,11 @@ func (p *program) userName() string {
 }
 
 // actingUnless returns the result of acting, or the plain Admin for a dry run.
-func (p *program) actingUnless(ctx context.Context, dryRun bool, db *database, note string) *inboxadmin.Admin {
+func (p *program) actingUnless(dryRun bool, db *database, note string) *inboxadmin.Admin {
 	if dryRun {
 		return db.admin
 	}
-	return p.acting(ctx, db, note)
+	return p.acting(db, note)
 }
 
 func (p *program) actionsCommand() *cobra.Command {

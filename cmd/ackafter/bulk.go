@@ -60,7 +60,7 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 			err = p.warnBeforeRetry(ctx, db, req, confirmed)
 		}
 		if err == nil {
-			v.result, err = p.actingUnless(ctx, req.DryRun, db, req.Note).Apply(ctx, req)
+			v.result, err = p.actingUnless(req.DryRun, db, req.Note).Apply(ctx, req)
 		}
 		if err == nil && req.DryRun && v.result.Count > 0 {
 			_, _ = fmt.Fprint(p.Stderr, retryWarning(&req, &v.result, confirmed))
@@ -172,23 +172,22 @@ func (v *bulkView) skipped() []skipped {
 
 func (v *bulkView) data() any {
 	data := struct {
-		Action      string          `json:"action"`
-		DryRun      bool            `json:"dry_run"`
-		Count       int             `json:"count"`
-		Skipped     []skipped       `json:"passed_over"`
-		Last        *int64          `json:"last_id"`
-		Stopped     bool            `json:"stopped"`
-		Groups      []parkedGroup   `json:"groups,omitempty"`
-		Errors      []distinctError `json:"errors,omitempty"`
-		Calls       int             `json:"open_calls,omitempty"`
-		Outside     int             `json:"outside_window,omitempty"`
-		Older       int             `json:"older_than_window,omitempty"`
-		Held        int             `json:"held,omitempty"`
-		Unprotected int             `json:"unprotected,omitempty"`
+		Action  string          `json:"action"`
+		DryRun  bool            `json:"dry_run"`
+		Count   int             `json:"count"`
+		Skipped []skipped       `json:"passed_over"`
+		Last    *int64          `json:"last_id"`
+		Stopped bool            `json:"stopped"`
+		Groups  []parkedGroup   `json:"groups,omitempty"`
+		Errors  []distinctError `json:"errors,omitempty"`
+		Calls   int             `json:"open_calls,omitempty"`
+		Outside int             `json:"outside_window,omitempty"`
+		Older   int             `json:"older_than_window,omitempty"`
+		Held    int             `json:"held,omitempty"`
 	}{
 		Action: pastTense[v.action], DryRun: v.dryRun, Count: v.result.Count, Skipped: v.skipped(), Stopped: v.stopped,
 		Groups: newParkedGroups(v.result.Groups), Calls: v.result.OpenCalls, Outside: v.result.OutsideWindow, Older: v.result.OlderThanWindow,
-		Held: v.result.Held, Unprotected: v.result.Unprotected,
+		Held: v.result.Held,
 	}
 	for _, e := range v.preview.Errors {
 		data.Errors = append(data.Errors, distinctError(e))
@@ -247,8 +246,5 @@ func (v *bulkView) text(w io.Writer) {
 	writeOpenCalls(w, v.result.OpenCalls, v.dryRun)
 	if v.result.Held > 0 {
 		_, _ = fmt.Fprintln(w, display.Held(v.result.Held))
-	}
-	if v.result.Unprotected > 0 {
-		_, _ = fmt.Fprintln(w, display.Unprotected(v.result.Unprotected))
 	}
 }

@@ -26,6 +26,9 @@ tables of the wrong version, and renamed consumers. On Citus it also checks how 
 distributed, and the settings of each worker. The command changes no row.
 Each finding has a code for --accept, and says what it means and how to fix it.
 
+For a role that lacks privileges, it prints the GRANT statements. Those for the outbox are
+only information, and appear if the role has some privilege on its tables.
+
 It also reports the states of "ackafter stats" in which work does not get done, and processes
 that ignore a pause. These are warnings, except that "stopped" is only information.
 

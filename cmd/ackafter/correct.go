@@ -19,8 +19,8 @@ import (
 
 const deadCorrectHelp = `Replace the body of one dead letter, or of a message that waits for its next attempt, with
 the bytes of FILE, or of standard input for "-", and retry it. Only this consumer gets the new
-body. The original stays with the stored action: "ackafter show KEY --full" prints it. This needs
-version 10 of the tables. A message cannot be corrected while a process is running it.
+body. The original stays with the stored action: "ackafter show KEY --full" prints it.
+A message cannot be corrected while a process is running it.
 
 The message keeps its key, so a redelivery of the original does not run. The new body must have
 the same key and tenant, unless the original had no valid key. A pipeline keeps the steps and
@@ -62,7 +62,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 					err = p.warnBeforeRetry(ctx, db, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{id}}, true)
 				}
 				if err == nil {
-					err = p.acting(ctx, db, note).Correct(ctx, row, body)
+					err = p.acting(db, note).Correct(ctx, row, body)
 				}
 				if err != nil {
 					return err

@@ -78,7 +78,7 @@ func (p *program) deliver(command *cobra.Command, engine *replay.Engine, f *runF
 		return err
 	}
 	return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-		admin := p.actingUnless(ctx, f.dryRun, db, "")
+		admin := p.actingUnless(f.dryRun, db, "")
 		if keys != nil {
 			keys.Admin = admin
 		}

@@ -35,7 +35,7 @@ func (p *program) dismissLossesCommand() *cobra.Command {
 		}
 		line := pauseLine{Event: command.CommandPath(), pauseTarget: consumerTarget(args[0]), Note: strings.TrimSpace(*note)}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-			dismissed, err := p.acting(ctx, db, line.Note).DismissLosses(ctx, line.Consumer)
+			dismissed, err := p.acting(db, line.Note).DismissLosses(ctx, line.Consumer)
 			return p.reportPause(line, now, dismissedView{line.Consumer, dismissed}, err)
 		})
 	}

@@ -56,7 +56,7 @@ type dismissLine struct {
 
 // dismissNotice writes the audit line after a failure too, because a commit without an answer may have happened.
 func (p *program) dismissNotice(ctx context.Context, db *database, line dismissLine) error {
-	dismissed, err := p.acting(ctx, db, line.Note).DismissNotice(ctx, line.Notice)
+	dismissed, err := p.acting(db, line.Note).DismissNotice(ctx, line.Notice)
 	if errors.Is(err, inbox.ErrNotFound) {
 		return cli.NotFound(`there is no such notice: pass an id from the column NOTICE of "ackafter pipeline list"`)
 	}

@@ -145,7 +145,7 @@ func (p *program) forget(ctx context.Context, db *database, f forgetFlags, r dri
 		}
 		return v.errIfEmpty(r.MessageKey)
 	}
-	done, err := p.acting(ctx, db, r.Note).EraseAll(ctx, r, func(ctx context.Context, call func(context.Context) error) error {
+	done, err := p.acting(db, r.Note).EraseAll(ctx, r, func(ctx context.Context, call func(context.Context) error) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

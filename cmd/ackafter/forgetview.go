@@ -17,27 +17,25 @@ import (
 // audit writes the audit line to standard error.
 func (p *program) audit(r driver.EraseRequest, v *forgottenView, now time.Time, complete bool) error {
 	line := struct {
-		Time          time.Time `json:"time"`
-		Event         string    `json:"event"`
-		KeyHash       string    `json:"key_sha256,omitempty"`
-		Prefix        bool      `json:"prefix,omitempty"`
-		Tenant        string    `json:"tenant,omitempty"`
-		Consumer      string    `json:"consumer,omitempty"`
-		Note          string    `json:"note"`
-		Results       int       `json:"results"`
-		Keys          int       `json:"keys"`
-		Parked        int       `json:"parked"`
-		Outbox        int       `json:"outbox"`
-		Denied        bool      `json:"outbox_denied,omitempty"`
-		Complete      bool      `json:"complete"`
-		Steps         int       `json:"steps"`
-		Actions       int       `json:"actions"`
-		ActionsDenied bool      `json:"actions_denied,omitempty"`
-		Near          int       `json:"near_keys,omitempty"`
+		Time     time.Time `json:"time"`
+		Event    string    `json:"event"`
+		KeyHash  string    `json:"key_sha256,omitempty"`
+		Prefix   bool      `json:"prefix,omitempty"`
+		Tenant   string    `json:"tenant,omitempty"`
+		Consumer string    `json:"consumer,omitempty"`
+		Note     string    `json:"note"`
+		Results  int       `json:"results"`
+		Keys     int       `json:"keys"`
+		Parked   int       `json:"parked"`
+		Outbox   int       `json:"outbox"`
+		Complete bool      `json:"complete"`
+		Steps    int       `json:"steps"`
+		Actions  int       `json:"actions"`
+		Near     int       `json:"near_keys,omitempty"`
 	}{
 		Time: now.UTC(), Event: "ackafter forget", Prefix: r.Prefix, Tenant: r.Tenant, Consumer: r.Consumer, Note: r.Note,
-		Results: v.Results, Keys: v.Keys, Parked: v.Parked, Outbox: v.Outbox, Denied: v.OutboxDenied, Complete: complete,
-		Steps: v.Steps, Actions: v.Actions, ActionsDenied: v.ActionsDenied, Near: len(v.Near),
+		Results: v.Results, Keys: v.Keys, Parked: v.Parked, Outbox: v.Outbox, Complete: complete,
+		Steps: v.Steps, Actions: v.Actions, Near: len(v.Near),
 	}
 	if r.MessageKey != "" {
 		line.KeyHash = keyHash(r.MessageKey)
@@ -54,12 +52,9 @@ type forgottenView struct {
 	Busy    int  `json:"busy"`
 	Outbox  int  `json:"outbox"`
 
-	OutboxDenied bool `json:"outbox_denied"`
-
-	Steps         int  `json:"steps"`
-	Actions       int  `json:"actions"`
-	ActionsDenied bool `json:"actions_denied,omitempty"`
-	OpenCalls     int  `json:"open_calls,omitempty"`
+	Steps     int `json:"steps"`
+	Actions   int `json:"actions"`
+	OpenCalls int `json:"open_calls,omitempty"`
 	// Near lists up to nearKeys keys that the command does not cover, but may be meant.
 	Near []string `json:"near_keys,omitempty"`
 
@@ -84,11 +79,9 @@ func (v *forgottenView) set(e driver.Erased) {
 	v.Parked = e.Parked
 	v.Busy = e.Busy
 	v.Outbox = e.Outbox
-	v.OutboxDenied = e.OutboxDenied
 	v.Steps = e.Steps
 	v.OpenCalls = e.OpenCalls
 	v.Actions = e.Actions
-	v.ActionsDenied = e.ActionsDenied
 }
 
 func (v *forgottenView) total() int {
@@ -129,8 +122,6 @@ func (v *forgottenView) text(w io.Writer) {
 	line(v.Steps > 0, verb+": "+display.Plural(int64(v.Steps), "pipeline step"))
 	line(v.Actions > 0, verb+": the errors and bodies in "+display.Plural(int64(v.Actions), "stored action"))
 	line(v.Outbox > 0, verb+": "+display.Plural(int64(v.Outbox), "outbox message")+", which will then never be published")
-	line(v.OutboxDenied, outboxSkipped)
-	line(v.ActionsDenied, "The stored actions or the running keys of instances were skipped: this role lacks a grant on inbox_actions or inbox_instances.")
 	line(v.dryRun && v.Busy > 0, "in progress, and not erased until then: "+display.Plural(int64(v.Busy), "message"))
 	line(len(v.Near) > 0, "Not covered, but similar: "+display.QuotedList(v.Near)+". Pass one of them, or --prefix for the keys with further parts.")
 	line(v.keys && v.Keys+v.Parked > 0,

@@ -41,7 +41,7 @@ func (p *program) horizonCommand() *cobra.Command {
 				return cli.Usagef("--consumer and --source are required")
 			}
 			return p.withOpenInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
-				err := p.WithTimeout(ctx, func(ctx context.Context) error { return p.acting(ctx, db, "").ResetHorizon(ctx, v.Consumer, v.Source) })
+				err := p.WithTimeout(ctx, func(ctx context.Context) error { return p.acting(db, "").ResetHorizon(ctx, v.Consumer, v.Source) })
 				if errors.Is(err, inbox.ErrNotFound) {
 					return cli.NotFound(fmt.Sprintf("consumer %q has no horizon for source %q: see ackafter stats --partitions", v.Consumer, v.Source))
 				}

@@ -34,7 +34,8 @@ func (p *program) migrateCommand() *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	migrate.AddCommand(p.migrateUpCommand(), p.migrateDownCommand(), p.migrateStatusCommand(), p.migrateSQLCommand(), p.migrateDistributeCommand())
+	migrate.AddCommand(p.migrateUpCommand(), p.migrateDownCommand(), p.migrateStatusCommand(), p.migrateSQLCommand(), p.migrateGrantsCommand(),
+		p.migrateDistributeCommand())
 	return migrate
 }
 
@@ -76,8 +77,8 @@ func (p *program) migrateStatusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the current and the required version of the tables",
-		Long: `Show the version of the tables (have), the oldest version that this release supports
-(need), and the version that "migrate up" installs (latest).
+		Long: `Show the version of the tables (have), and the version that this release needs and
+"migrate up" installs (need).
 
 The exit code is 0 if this release can use the tables, and 1 otherwise. With --json,
 "current" reports the same. The command changes nothing.`,
@@ -90,12 +91,12 @@ The exit code is 0 if this release can use the tables, and 1 otherwise. With --j
 				if err != nil {
 					return err
 				}
-				unusable := have.Require(migrations.MinVersion)
+				unusable := have.Require()
 				if have.Applied == 0 {
 					unusable = inbox.ErrNoSchema
 				}
 				return errors.Join(p.show(&statusView{
-					Database: db.Label, Have: have.Applied, Need: migrations.MinVersion, Latest: migrations.Version, Current: unusable == nil,
+					Database: db.Label, Have: have.Applied, Need: migrations.Version, Current: unusable == nil,
 				}), unusable)
 			})
 		},
@@ -219,7 +220,6 @@ type statusView struct {
 	Database string `json:"database"`
 	Have     int    `json:"have"`
 	Need     int    `json:"need"`
-	Latest   int    `json:"latest"`
 	Current  bool   `json:"current"`
 }
 
@@ -234,9 +234,6 @@ func (v *statusView) text(w io.Writer) {
 	}
 	t.row("have version", have)
 	t.row("need version", fmt.Sprint(v.Need))
-	if v.Latest > v.Need {
-		t.row("latest version", fmt.Sprint(v.Latest))
-	}
 	t.flush()
 }
 

@@ -156,7 +156,7 @@ func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.C
 			return cli.Usagef("discarding by filter requires --yes; preview it with --dry-run first")
 		}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, _ time.Time) error {
-			n, err := change(p.actingUnless(ctx, r.DryRun, db, ""), ctx, r)
+			n, err := change(p.actingUnless(r.DryRun, db, ""), ctx, r)
 			if err == nil {
 				err = p.show(&changedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
 			}

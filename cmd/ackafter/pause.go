@@ -42,8 +42,7 @@ const storedPauseHelp = `
 
 The pause outlasts restarts. It ends after --for, or when you resume. A second pause replaces
 its end and its note. "ackafter stats" shows it, and names the processes that have not
-confirmed it. It needs migration 9, and PROCESSES OF EARLIER RELEASES IGNORE IT, as do those
-that may not read inbox_pauses. The command writes a JSON audit line to standard error.`
+confirmed it. The command writes a JSON audit line to standard error.`
 
 const resumeHelp = ` Work continues within 5 s. If there is no
 such pause, the command says so and succeeds. It writes a JSON audit line to standard error.`
@@ -99,17 +98,6 @@ func (t pauseTarget) String() string {
 	return "consumer " + display.Printable(t.Consumer)
 }
 
-// unreachable names the live processes that cannot read pauses.
-func (t pauseTarget) unreachable(ctx context.Context, db *database) (workers []string) {
-	reports, _ := db.admin.Instances(ctx, t.Consumer) // The table and its grant are optional.
-	for _, i := range reports {
-		if i.Live && i.Destination == t.Destination && i.Pause == driver.PauseUnreadable {
-			workers = append(workers, i.Worker)
-		}
-	}
-	return workers
-}
-
 // pauseCommand completes command as "pause" or "outbox pause".
 func (p *program) pauseCommand(command *cobra.Command, target func(name string) pauseTarget) *cobra.Command {
 	length := new(time.Duration)
@@ -131,12 +119,9 @@ func (p *program) pauseCommand(command *cobra.Command, target func(name string) 
 			var saved driver.Pause
 			v := pausedView{now: now}
 			if line.Destination != "" {
-				saved, v.Unknown, err = p.acting(ctx, db, line.Note).PauseOutbox(ctx, line.Destination, *length, line.Note)
+				saved, v.Unknown, err = p.acting(db, line.Note).PauseOutbox(ctx, line.Destination, *length, line.Note)
 			} else {
-				saved, err = p.acting(ctx, db, line.Note).Pause(ctx, line.Consumer, *length, line.Note)
-			}
-			if err == nil {
-				v.IgnoredBy = line.unreachable(ctx, db)
+				saved, err = p.acting(db, line.Note).Pause(ctx, line.Consumer, *length, line.Note)
 			}
 			v.pauseEntry = newPauseEntry(&saved)
 			line.Until = cli.JSONTime(saved.Until)
@@ -155,9 +140,9 @@ func (p *program) resumeCommand(command *cobra.Command, target func(name string)
 		v := resumedView{pauseTarget: target(args[0])}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) (err error) {
 			if v.Destination != "" {
-				v.WasPaused, err = p.acting(ctx, db, "").ResumeOutbox(ctx, v.Destination)
+				v.WasPaused, err = p.acting(db, "").ResumeOutbox(ctx, v.Destination)
 			} else {
-				v.WasPaused, err = p.acting(ctx, db, "").Resume(ctx, v.Consumer)
+				v.WasPaused, err = p.acting(db, "").Resume(ctx, v.Consumer)
 			}
 			return p.reportPause(pauseLine{Event: command.CommandPath(), pauseTarget: v.pauseTarget}, now, v, err)
 		})
@@ -206,9 +191,8 @@ func newPauseEntry(p *driver.Pause) pauseEntry {
 // pausedView is what "pause" and "outbox pause" show.
 type pausedView struct {
 	pauseEntry
-	Unknown   bool     `json:"unknown_destination,omitempty"`
-	IgnoredBy []string `json:"ignored_by,omitempty"`
-	now       time.Time
+	Unknown bool `json:"unknown_destination,omitempty"`
+	now     time.Time
 }
 
 func (v pausedView) data() any { return v }
@@ -219,9 +203,6 @@ func (v pausedView) text(w io.Writer) {
 		end = display.Moment(*v.Until, v.now)
 	}
 	_, _ = fmt.Fprintf(w, "paused %s until %s\n", v.pauseTarget, end)
-	if len(v.IgnoredBy) > 0 {
-		_, _ = fmt.Fprintln(w, "WARNING: these processes may not read inbox_pauses, and go on working:", display.Printable(strings.Join(v.IgnoredBy, ", ")))
-	}
 	if v.Consumer != "" {
 		_, _ = fmt.Fprintln(w, processWarning)
 	}

@@ -55,7 +55,7 @@ func mayRunHandlers(i *driver.Instance, pausedAt, now time.Time) bool {
 	switch {
 	case i.Stopped, hasConfirmed:
 		return false
-	case i.Live, i.Pause == driver.PauseUnreadable:
+	case i.Live:
 		return true
 	}
 	return now.Before(pausedAt.Add(takesEffect + report.Longest))

@@ -152,7 +152,7 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 }
 
 func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFilter, step string, o pipeline.Outcome) error {
-	resolved, err := p.acting(ctx, db, "").Resolve(ctx, f, step, o)
+	resolved, err := p.acting(db, "").Resolve(ctx, f, step, o)
 	count, wrongCount := errors.AsType[*inboxadmin.RunCountError](err)
 	switch {
 	case wrongCount && count.Runs == 0:

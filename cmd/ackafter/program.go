@@ -131,7 +131,7 @@ func (p *program) withInbox(ctx context.Context, do func(context.Context, *datab
 		if err != nil {
 			return err
 		}
-		return do(ctx, db, now)
+		return p.withGrants(ctx, db, do(ctx, db, now))
 	})
 }
 
@@ -158,21 +158,21 @@ func (p *program) withOpenInbox(ctx context.Context, do func(context.Context, *d
 	if err != nil {
 		return err
 	}
-	return do(ctx, db, now)
+	return p.withGrants(ctx, db, do(ctx, db, now))
 }
 
 // checkInbox checks the tables and --consumer, and returns the database's time.
 func (p *program) checkInbox(ctx context.Context, db *database) (time.Time, error) {
 	now, err := db.checkedNow(ctx)
 	if err != nil || p.consumer == "" {
-		return now, err
+		return now, p.withGrants(ctx, db, err)
 	}
 	err = db.admin.CheckConsumer(ctx, p.consumer)
 	if errors.Is(err, inbox.ErrNotFound) {
 		p.unknownConsumer = cli.NotFound(err.Error())
 		err = nil
 	}
-	return now, err
+	return now, p.withGrants(ctx, db, err)
 }
 
 // address parses --database and --schema.

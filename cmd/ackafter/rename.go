@@ -55,7 +55,7 @@ func (p *program) consumerCommand() *cobra.Command {
 			}
 			line := repairLine{Event: "ackafter consumer rename", Tenant: r.Tenant, Consumer: r.From, NewName: r.To}
 			return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-				done, err := p.actingUnless(ctx, r.DryRun, db, c.note).RenameConsumer(ctx, r)
+				done, err := p.actingUnless(r.DryRun, db, c.note).RenameConsumer(ctx, r)
 				return p.reportRepair(&c, &line, now, renamedView{newRepairedView(done, c.yes), r}, err)
 			})
 		},

@@ -79,13 +79,12 @@ type repairLine struct {
 
 // repairCounts is inboxadmin.Repaired with JSON names.
 type repairCounts struct {
-	Keys         int  `json:"keys"`
-	Parked       int  `json:"parked"`
-	Steps        int  `json:"steps"`
-	Outbox       int  `json:"outbox"`
-	Shared       int  `json:"shared_keys,omitempty"`
-	OutboxDenied bool `json:"outbox_denied"`
-	OpenCalls    int  `json:"open_calls,omitempty"`
+	Keys      int `json:"keys"`
+	Parked    int `json:"parked"`
+	Steps     int `json:"steps"`
+	Outbox    int `json:"outbox"`
+	Shared    int `json:"shared_keys,omitempty"`
+	OpenCalls int `json:"open_calls,omitempty"`
 }
 
 // repairView is the output of a repair.
@@ -136,13 +135,8 @@ func (v repairedView) summarize(w io.Writer, verb, parked string) {
 		display.Plural(int64(v.Steps), "pipeline step"), display.Plural(int64(v.Outbox), "unpublished outbox message"))
 }
 
-const outboxSkipped = "The outbox was skipped: this role may not read inbox_outbox or inbox_scheduled. That matters only if a service uses that table."
-
 func (v repairedView) notes(w io.Writer) {
 	writeOpenCalls(w, v.OpenCalls, !v.Done)
-	if v.OutboxDenied {
-		_, _ = fmt.Fprintln(w, outboxSkipped)
-	}
 	if !v.Done {
 		_, _ = fmt.Fprintln(w, "Nothing was changed: pass --yes and --note to do it.")
 	}

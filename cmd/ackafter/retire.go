@@ -33,7 +33,7 @@ func (p *program) retireCommand() *cobra.Command {
 		}
 		line := pauseLine{Event: command.CommandPath(), pauseTarget: consumerTarget(args[0]), Note: strings.TrimSpace(*note)}
 		return p.withInbox(command.Context(), func(ctx context.Context, db *database, now time.Time) error {
-			changed, err := p.acting(ctx, db, line.Note).RetireConsumer(ctx, line.Consumer)
+			changed, err := p.acting(db, line.Note).RetireConsumer(ctx, line.Consumer)
 			return p.reportPause(line, now, retiredView{line.Consumer, changed}, err)
 		})
 	}

@@ -25,7 +25,7 @@ run again, among the newest 10,000 parts of actions. "ackafter replay undone" li
 
 STATE is working, idle, lagging, paused, stuck, failing, disconnected, down, stopped or
 retired. It comes from the heartbeats of consumers and relays, with its reason, the lag and
-the oldest running keys, and needs version 10 of the tables.
+the oldest running keys.
 It can be 10 s old, so a listed key may have finished. A crash shows after 30 s.
 
 Above a million rows in PostgreSQL, key counts are estimated from a sample and marked
@@ -61,7 +61,7 @@ func (p *program) showStats(ctx context.Context, db *database, consumer string, 
 	if errors.Is(err, inbox.ErrNotFound) {
 		return cli.NotFound(cmp.Or(db.admin.CheckConsumer(ctx, consumer), err).Error())
 	}
-	v := &statsView{Stats: stats, partitions: partitions, now: now}
+	v := &statsView{Stats: stats, partitions: partitions, ofOneConsumer: consumer != "", now: now}
 	if err == nil && partitions {
 		v.horizons, err = db.admin.Horizons(ctx, consumer)
 	}
@@ -80,7 +80,7 @@ type stats struct {
 	Consumers []consumerStats `json:"consumers"`
 	Horizons  []horizon       `json:"horizons,omitempty"`
 	Outbox    []outboxStats   `json:"outbox"` // null: not counted
-	Pauses    []pauseEntry    `json:"pauses"` // null: not read
+	Pauses    []pauseEntry    `json:"pauses"`
 	Relays    []instance      `json:"relays"`
 
 	Destinations  []destinationState `json:"destinations"`
@@ -120,7 +120,7 @@ type consumerStats struct {
 	Duplicates       int64      `json:"duplicates_of_parked"`
 	OldestParked     *time.Time `json:"oldest_parked"`
 	Unfinished       *int64     `json:"unfinished"` // null: not counted
-	Notices          *int64     `json:"notices"`    // null: not counted
+	Notices          *int64     `json:"notices"`
 	Undone           int64      `json:"undone,omitempty"`
 	consumerState
 }
@@ -143,9 +143,7 @@ func newConsumerStats(c *inboxadmin.ConsumerStats, all *inboxadmin.Stats) consum
 	if !all.UnfinishedUnknown {
 		j.Unfinished = &c.Unfinished
 	}
-	if !all.NoticesUnknown {
-		j.Notices = &c.Notices
-	}
+	j.Notices = &c.Notices
 	return j
 }
 

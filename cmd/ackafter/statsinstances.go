@@ -39,7 +39,7 @@ type stateCause struct {
 // destinationState is a workstate.Destination as JSON.
 type destinationState struct {
 	Destination string           `json:"destination"`
-	State       driver.WorkState `json:"state"` // empty: its relays are of an older release
+	State       driver.WorkState `json:"state"`
 	Since       *time.Time       `json:"state_since"`
 	NotPaused   []string         `json:"not_paused,omitempty"`
 	stateCause
@@ -111,9 +111,6 @@ func (s *statsView) writeStates(w io.Writer) {
 		if name := s.Consumers[i].Name; s.States[name].State != "" {
 			rows = append(rows, row{name, s.States[name]})
 		}
-	}
-	if s.InstancesErr != nil {
-		_, _ = fmt.Fprintf(w, "instances: their state is unknown: %s\n", display.Printable(s.InstancesErr.Error()))
 	}
 	if len(rows) == 0 {
 		return

@@ -16,9 +16,9 @@ import (
 // statsView is what "stats" shows.
 type statsView struct {
 	inboxadmin.Stats
-	partitions bool
-	horizons   []inbox.Horizon
-	now        time.Time
+	partitions, ofOneConsumer bool
+	horizons                  []inbox.Horizon
+	now                       time.Time
 }
 
 func (s *statsView) data() any {
@@ -34,15 +34,13 @@ func (s *statsView) data() any {
 	for _, h := range s.horizons {
 		data.Horizons = append(data.Horizons, horizon{h.Consumer, h.Source, cli.JSONPosition(h.Position), cli.JSONTime(h.EventTime), cli.JSONTime(h.UpdatedAt)})
 	}
-	if s.OutboxCounted {
+	if !s.ofOneConsumer {
 		data.Outbox = []outboxStats{}
 	}
 	for _, b := range s.Outbox {
 		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, cli.JSONTime(b.Oldest)})
 	}
-	if s.PausesRead {
-		data.Pauses = []pauseEntry{}
-	}
+	data.Pauses = []pauseEntry{}
 	for i := range s.Pauses {
 		data.Pauses = append(data.Pauses, newPauseEntry(&s.Pauses[i]))
 	}
@@ -110,7 +108,7 @@ func (s *statsView) writeUnfinished(w io.Writer) {
 	t.row("CONSUMER", "UNFINISHED AFTER A CALL", "NOTICES")
 	for i := range affected {
 		c := &affected[i]
-		t.row(c.Name, countUnless(s.UnfinishedUnknown, c.Unfinished), countUnless(s.NoticesUnknown, c.Notices))
+		t.row(c.Name, countUnless(s.UnfinishedUnknown, c.Unfinished), display.Grouped(c.Notices))
 	}
 	t.flush()
 	_, _ = fmt.Fprintln(w, `"ackafter pipeline list" shows their calls.`)

@@ -12,7 +12,6 @@ import (
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/replay"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -55,21 +54,13 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		if err != nil {
 			return err
 		}
-		done, err := p.actingUnless(ctx, !f.yes, db, f.note).Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
+		done, err := p.actingUnless(!f.yes, db, f.note).Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
 		if errors.Is(err, inbox.ErrNotFound) && len(keys) == 1 {
 			err = fmt.Errorf("%w%s", err, p.nearHint(ctx, db, inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: keys[0]}))
 		}
-		v := undoneView{repairedView: newRepairedView(done, f.yes), Erased: erased, Corrected: corrected, Unrecorded: p.whyUnrecorded(ctx, db)}
+		v := undoneView{repairedView: newRepairedView(done, f.yes), Erased: erased, Corrected: corrected}
 		return p.reportRepair(&f.confirmation, &line, now, v, err)
 	})
-}
-
-// whyUnrecorded returns the database's error if the role may not store the action of an undo, and otherwise "".
-func (p *program) whyUnrecorded(ctx context.Context, db *database) string {
-	if err := p.WithTimeout(ctx, db.admin.CheckActions); sqlstate.IsDenied(err) {
-		return err.Error()
-	}
-	return ""
 }
 
 // riskyAmong returns the keys that were erased since they were handled, and the corrected ones. An undo by name takes them all the same.
@@ -79,9 +70,6 @@ func riskyAmong(ctx context.Context, db *database, f *forgetFlags, messageKeys [
 		keys[i] = inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: key}
 	}
 	statuses, err := db.admin.KeyStatuses(ctx, keys)
-	if sqlstate.IsDenied(err) { // This role may undo keys without the grant on inbox_actions.
-		return nil, nil, nil
-	}
 	for i, s := range statuses {
 		if driver.ErasureCovers(s.ErasedAt, s.HandledAt) {
 			erased = append(erased, messageKeys[i])
@@ -101,8 +89,6 @@ type undoneView struct {
 	SkippedLines replay.KeyGroups `json:"skipped,omitempty"`
 	Erased       []string         `json:"erased_keys,omitempty"`
 	Corrected    []string         `json:"corrected_keys,omitempty"`
-	// Unrecorded is the reason if the undo is not stored as an action.
-	Unrecorded string `json:"not_recorded,omitempty"`
 }
 
 func (v undoneView) data() any { return v }
@@ -120,7 +106,6 @@ func (v undoneView) text(w io.Writer) {
 	if len(v.Corrected) > 0 {
 		_, _ = fmt.Fprintf(w, "WARNING: an operator has corrected the body of %s. After an undo, a replay runs the original body.\n", display.QuotedList(v.Corrected))
 	}
-	v.warnIfUnrecorded(w)
 	takesAny := v.Keys+v.Parked > 0
 	if takesAny && v.Done {
 		_, _ = fmt.Fprintln(w, "A replay now runs these messages. Without --keys, one that is behind the horizon becomes a dead letter, which \"ackafter dead retry\" runs.")
@@ -132,16 +117,4 @@ func (v undoneView) text(w io.Writer) {
 		_, _ = fmt.Fprintln(w, laterMessagesNote)
 	}
 	v.notes(w)
-}
-
-func (v undoneView) warnIfUnrecorded(w io.Writer) {
-	if v.Unrecorded == "" {
-		return
-	}
-	advice := "Grant select, insert, update and delete on it before the undo."
-	if v.Done {
-		advice = "Pass it --run-outside-window, unless you have erased one of the keys."
-	}
-	_, _ = fmt.Fprintf(w, "WARNING: this role cannot record an undo in inbox_actions (%s). Without the record, \"ackafter stats\" does not report the keys, "+
-		"and \"ackafter replay run --keys\" does not deliver their messages. %s\n", display.Printable(v.Unrecorded), advice)
 }

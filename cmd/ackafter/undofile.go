@@ -23,13 +23,12 @@ func (p *program) undoFile(ctx context.Context, f *forgetFlags) error {
 		}
 	}
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) error {
-		done, err := replay.UndoKeys(ctx, &p.Process, p.actingUnless(ctx, !f.yes, db, f.note), keys, !f.yes, onBatch)
+		done, err := replay.UndoKeys(ctx, &p.Process, p.actingUnless(!f.yes, db, f.note), keys, !f.yes, onBatch)
 		if err != nil && f.yes {
 			err = fmt.Errorf("%w\nstopped after %s; to continue, run the command again", err, display.Plural(int64(done.Keys), "key"))
 		}
 		line := repairLine{Event: undoEvent, FileHash: keys.Sum, Tenant: f.tenant, Consumer: keys.Consumer}
 		v := undoneView{repairedView: newRepairedView(done.Repaired, f.yes), Skipped: keys.Len() - done.Keys, SkippedLines: done.Skipped}
-		v.Unrecorded = p.whyUnrecorded(ctx, db)
 		return p.reportRepair(&f.confirmation, &line, now, v, err)
 	})
 }

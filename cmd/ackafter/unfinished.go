@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -20,8 +18,6 @@ import (
 type unfinishedView struct {
 	Unfinished []unfinishedCall `json:"unfinished,omitempty"`
 	Notices    []notice         `json:"notices,omitempty"`
-	// NoticesUnknown says why the notices cannot be read.
-	NoticesUnknown string `json:"notices_unknown,omitempty"`
 }
 
 // unfinishedCall is an inboxadmin.UnfinishedCall as JSON.
@@ -62,12 +58,7 @@ func (v *unfinishedView) readUnfinished(ctx context.Context, admin *inboxadmin.A
 		})
 	}
 	notices, err := admin.Notices(ctx, consumer, limit)
-	switch {
-	case errors.Is(err, inbox.ErrSchemaVersion):
-		v.NoticesUnknown = `Expired runs leave no notices until "ackafter migrate up" has run.`
-	case sqlstate.IsDenied(err):
-		v.NoticesUnknown = "The notices of expired runs are not listed, because this role may not read inbox_notices."
-	case err != nil:
+	if err != nil {
 		return err
 	}
 	for i := range notices {
@@ -96,9 +87,6 @@ func (v *unfinishedView) writeUnfinished(w io.Writer, now time.Time) {
 }
 
 func (v *unfinishedView) writeNotices(w io.Writer, now time.Time) {
-	if v.NoticesUnknown != "" {
-		_, _ = fmt.Fprintln(w, "\n"+v.NoticesUnknown)
-	}
 	if len(v.Notices) == 0 {
 		return
 	}

@@ -15,18 +15,14 @@ import (
 )
 
 // Actions returns the stored actions that have not expired, newest first, with an element for each part unless
-// f.Fold is set. The error wraps inbox.ErrSchemaVersion if
-// the tables are older than migrations.OnCallVersion.
+// f.Fold is set.
 func (a *Admin) Actions(ctx context.Context, f ActionFilter) (all []PastAction, err error) {
 	f.Limit = pageLimit(f.Limit)
 	list := a.actionParts
 	if f.Fold && f.MessageKey == "" && f.PartsOf == 0 {
 		list = a.wholeActions
 	}
-	if err = a.requireActions(ctx); err == nil {
-		all, err = list(ctx, &f)
-	}
-	if err != nil {
+	if all, err = list(ctx, &f); err != nil {
 		return nil, fmt.Errorf("inboxadmin: list the actions: %w", err)
 	}
 	return all, nil

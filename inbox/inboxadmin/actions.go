@@ -3,7 +3,6 @@ package inboxadmin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,9 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/process"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
-	"github.com/ackafter/ackafter/migrations"
 )
 
 // DefaultActionRetention is the default of Config.ActionRetention.
@@ -69,13 +66,12 @@ type ActionFilter struct {
 // As returns an Admin on the same database that stores each of its changes with the user's name and a note,
 // which may be empty. With an empty user it stores nothing.
 //
-// The Admin that New returns stores its changes under the name of the program and its process, unless the store is
-// wrapped: a recorded change of parked messages bypasses the wrapper's methods. Without a note, that of the request is stored.
+// The Admin that New returns stores its changes under the name of the program and its process. Without a note, that of
+// the request is stored.
 //
-// An Undo, or a change of parked messages or of an unwrapped store's outbox, commits together with its record.
-// Other changes are recorded afterwards; if that fails,
-// the error says that the change was made. If CheckActions returns one of the errors that it names, changes are
-// made without a record.
+// An Undo, or a change of parked messages or of the outbox, commits together with its record. Other changes are recorded
+// afterwards; if that fails, the error says that the change was made. A role that may not store actions can make no
+// change but an erasure.
 func (a *Admin) As(user, note string) *Admin {
 	acting := *a
 	acting.user = sqlstore.Text(user)
@@ -83,41 +79,15 @@ func (a *Admin) As(user, note string) *Admin {
 	return &acting
 }
 
-// CheckActions returns nil if actions can be stored. The error wraps inbox.ErrSchemaVersion if the tables are older than
-// migrations.OnCallVersion, errors.ErrUnsupported for a wrapper that does not embed the store, and the
-// database's error if the role lacks a grant on inbox_actions.
-func (a *Admin) CheckActions(ctx context.Context) error {
-	err := a.requireActions(ctx)
-	if err == nil {
-		err = a.write(ctx, func(run sqlstore.Runner) error {
-			return run(ctx, sqlstore.Statement{SQL: `insert into @inbox_actions (` + actionColumns + `) select ` + actionColumns + ` from @inbox_actions where false`},
-				sqlstore.Statement{SQL: `update @inbox_actions set original = null where false`}, sqlstore.PurgeActions)
-		})
-	}
-	if err != nil {
-		return fmt.Errorf("inboxadmin: store an action: %w", err)
-	}
-	return nil
-}
-
-func (a *Admin) requireActions(ctx context.Context) error {
-	return sqlstore.RequireMigration(ctx, a.read, migrations.OnCallVersion, "the log of actions")
-}
-
-// isUnavailable reports whether err means that a table of a later migration cannot be used.
-func isUnavailable(err error) bool {
-	return errors.Is(err, inbox.ErrSchemaVersion) || errors.Is(err, inbox.ErrNoSchema) || errors.Is(err, errors.ErrUnsupported) || sqlstate.IsDenied(err)
-}
-
-// records reports whether this Admin stores its changes.
-func (a *Admin) records(ctx context.Context) (bool, error) {
+// checkActions precedes a change that is recorded afterwards. It returns the database's error if the role may not store a record.
+func (a *Admin) checkActions(ctx context.Context) error {
 	if a.user == "" {
-		return false, nil
+		return nil
 	}
-	if err := a.CheckActions(ctx); !isUnavailable(err) {
-		return err == nil, err
-	}
-	return false, nil
+	return a.write(ctx, func(run sqlstore.Runner) error {
+		return run(ctx, statement(`insert into @inbox_actions (`+actionColumns+`) select `+actionColumns+` from @inbox_actions where false`),
+			statement(`update @inbox_actions set original = null where false`))
+	})
 }
 
 // programUser is the user of an Admin without As.
@@ -139,19 +109,18 @@ type actionRecord struct {
 	user, note, action, detail string
 }
 
-// newRecord begins the record of the Action, Detail and Note of x. It returns nil if this Admin stores no actions.
+// newRecord deletes the expired actions, and begins the record of the Action, Detail and Note of x.
+// It returns nil if this Admin stores no actions.
 func (a *Admin) newRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
-	if ok, err := a.records(ctx); !ok {
-		return nil, err
+	if a.user == "" {
+		return nil, nil
 	}
-	return a.requiredRecord(ctx, x)
-}
-
-// requiredRecord is newRecord for a caller who has checked that actions can be stored.
-func (a *Admin) requiredRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
 	now, err := a.databaseNow(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if err := a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, sqlstore.PurgeActions) }); err != nil {
+		return nil, fmt.Errorf("delete the expired actions: %w", err)
 	}
 	retention := cmp.Or(a.cfg.ActionRetention, DefaultActionRetention)
 	return &actionRecord{expires: now.Add(retention), user: a.user, note: cmp.Or(a.note, x.Note), action: x.Action, detail: x.Detail}, nil

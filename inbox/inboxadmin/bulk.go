@@ -96,9 +96,6 @@ type BulkResult struct {
 	// Held is how many retried messages still wait for a running handler of their lane when Apply returns. The consumer
 	// runs them once that has ended.
 	Held int
-	// Unprotected is how many retried messages may run beside a live message of their lane. That is so if the role cannot read
-	// the consumer's instances, if the tables are older than version 10, or if all instances run a release before 0.6.0.
-	Unprotected int
 }
 
 // Skipped counts messages that Admin.Apply left alone for one reason.
@@ -185,7 +182,7 @@ func (r *BulkRequest) skipReason(state driver.ParkedState, reason inbox.Reason) 
 // an error that names the field for an invalid request. Selecting no message is no error.
 //
 // A retried dead letter is held: it does not start until the running handler of its lane has returned. After the last batch,
-// Apply waits up to 2.5 s for that, or 10 s for instances of release 0.6.0.
+// Apply waits up to 2.5 s for that.
 //
 // With any other error it also returns the result of the completed batches. The batch that failed, or
 // during which ctx was canceled, may have been applied too.

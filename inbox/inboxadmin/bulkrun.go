@@ -191,7 +191,6 @@ func (b *bulkRun) applyBatch(ctx context.Context, ids []int64) error {
 	b.result.Count += changed
 	b.result.LastID = last
 	b.result.Held = b.holds.held()
-	b.result.Unprotected = b.holds.unprotected
 	b.skip(SkipBusy, len(ids)-changed)
 	if b.req.AfterBatch == nil {
 		return nil

@@ -59,11 +59,6 @@ func (a *Admin) CheckConsumer(ctx context.Context, name string) error {
 	if !errors.Is(unknown, inbox.ErrNotFound) {
 		return unknown
 	}
-	if a.wrapped { // It may keep parked messages elsewhere.
-		if parked, err := a.store.ListParked(ctx, driver.ParkedFilter{Consumer: name, Limit: 1}); err != nil || len(parked) > 0 {
-			return err
-		}
-	}
 	for _, table := range []string{"inbox_parked", "inbox"} { // Store.Claim needs no registration.
 		if used, err := a.findScopes(ctx, table, inbox.Key{Consumer: name}, 1); err != nil || len(used) > 0 {
 			return err

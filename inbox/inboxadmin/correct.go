@@ -22,8 +22,8 @@ import (
 var ErrNotCorrectable = errors.New("the message cannot be corrected")
 
 // Correct replaces the body of a dead letter, or of a message that waits for its next attempt, and retries it at once.
-// p is the message as GetParked returned it. The stored action keeps the original body, so Correct needs As, and
-// returns the errors of CheckActions.
+// p is the message as GetParked returned it. The stored action keeps the original body, so Correct fails
+// after As with an empty user.
 //
 // The message keeps its key and its fingerprint, so a redelivery of the original is a duplicate. Other consumers
 // are not affected. The new body must have the same key and tenant, unless the original had no valid key. Correct checks
@@ -63,10 +63,7 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	if err != nil {
 		return err
 	}
-	if err := a.CheckActions(ctx); err != nil {
-		return err
-	}
-	record, err := a.requiredRecord(ctx, &PastAction{Action: "correct"})
+	record, err := a.newRecord(ctx, &PastAction{Action: "correct"})
 	if err != nil {
 		return err
 	}

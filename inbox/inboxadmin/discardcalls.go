@@ -15,8 +15,7 @@ import (
 const openCallsOfKeys = `select t.n from ` + listedKeys + `
 {join-steps s.tenant = t.tenant and s.consumer = t.consumer and s.message_key = t.message_key} where ` + sqlstore.IsOpenCall
 
-// withOpenCall returns the ids of the rows whose run has an open call. If the steps cannot be read, as by a role without
-// that grant, only the reason counts.
+// withOpenCall returns the ids of the rows whose run has an open call.
 func (a *Admin) withOpenCall(ctx context.Context, rows []driver.ParkedRecord) (map[int64]bool, error) {
 	open := map[int64]bool{}
 	var unknown []*driver.ParkedRecord
@@ -42,7 +41,7 @@ func (a *Admin) withOpenCall(ctx context.Context, rows []driver.ParkedRecord) (m
 			return nil
 		}, keys)
 	}
-	if err != nil && !isUnavailable(err) {
+	if err != nil {
 		return nil, fmt.Errorf("look for open calls: %w", err)
 	}
 	return open, nil

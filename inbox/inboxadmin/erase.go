@@ -108,9 +108,7 @@ where message_key = $3 and action = 'forget' and tenant = $1 and consumer = $2 {
 		}
 		return err
 	}, r.Tenant, r.Consumer, column.Stored(r.MessageKey))
-	if isUnavailable(err) {
-		return false, nil
-	} else if err != nil {
+	if err != nil {
 		return false, fmt.Errorf("inboxadmin: look for an earlier erasure: %w", err)
 	}
 	if err := e.admin.detectCitus(ctx); err != nil {

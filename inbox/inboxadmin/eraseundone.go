@@ -1,7 +1,6 @@
 package inboxadmin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,13 +16,10 @@ func (a *Admin) restoreUndone(ctx context.Context, r *driver.EraseRequest) error
 	if r.Keys || r.Validate() != nil {
 		return nil //nolint:nilerr // The store returns that error.
 	}
-	err := cmp.Or(a.detectCitus(ctx), a.requireActions(ctx))
+	err := a.detectCitus(ctx)
 	var keys []sqlstore.UndoneKey
 	if err == nil {
 		keys, err = sqlstore.UndoneKeys(ctx, a.read, r)
-	}
-	if isUnavailable(err) {
-		return nil
 	}
 	for page := range slices.Chunk(keys, pageSize) {
 		if err == nil {

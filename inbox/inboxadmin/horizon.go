@@ -20,6 +20,9 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 // The error wraps inbox.ErrNotFound if the consumer has no horizon for source.
 func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error {
 	const where = " where consumer = $1 and source = $2"
+	if err := a.checkActions(ctx); err != nil {
+		return fmt.Errorf("inboxadmin: reset the horizon: %w", err)
+	}
 	// The positions go first, so that a concurrent purge cannot restore the horizon from them.
 	err := a.dialect.Write(ctx, a.db, statement("update @inbox set position = null"+where+" and position is not null", consumer, source))
 	if err != nil {

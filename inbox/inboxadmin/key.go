@@ -52,7 +52,7 @@ type KeyRecord struct {
 	Steps []driver.Step
 	// Replays counts the duplicates that arrived after the key was handled.
 	Replays driver.Replays
-	// Skipped is the reason of the handler's inbox.Skip, or empty. Earlier releases did not store it.
+	// Skipped is the reason of the handler's inbox.Skip, or empty.
 	Skipped string
 	// Covered reports that the horizon of its source has passed the row's position or event time.
 	Covered bool
@@ -112,13 +112,13 @@ func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err err
 	return h, nil
 }
 
-// addOnCall fills the fields of h whose tables may be missing.
+// addOnCall fills h.Actions and h.Running.
 func (a *Admin) addOnCall(ctx context.Context, f KeyFilter, h *KeyHistory) (err error) {
-	if h.Actions, err = a.actionsOnKey(ctx, f, h); err != nil && !isUnavailable(err) {
+	if h.Actions, err = a.actionsOnKey(ctx, f, h); err != nil {
 		return err
 	}
 	instances, err := a.Instances(ctx, f.Consumer)
-	if err != nil && !isUnavailable(err) {
+	if err != nil {
 		return err
 	}
 	h.Running = slices.DeleteFunc(runningKeys(instances), func(k RunningKey) bool {

@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -40,7 +39,7 @@ func (a *Admin) readKeyActions(ctx context.Context, keys []inbox.Key, into []Key
 	found := keyActions{}
 	err := a.query(ctx, `select tenant, consumer, message_key, action, detail, acted_at from @inbox_actions
 where message_key {in-texts $1} and action in ('undo', 'correct', 'forget', 'forget keys') {replan}`, found.scan, sqlstore.TextList(slices.Compact(wanted)))
-	if err != nil && !errors.Is(a.requireActions(ctx), inbox.ErrSchemaVersion) {
+	if err != nil {
 		return fmt.Errorf("look for erased and undone keys: %w", err)
 	}
 	for i, k := range keys {

@@ -35,8 +35,7 @@ type KeyStatus struct {
 	UndoneBy string
 }
 
-// KeyStatuses returns the status of each key, in their order. A long key may be in its stored form. If the role may not read
-// the stored actions, it returns the database's error.
+// KeyStatuses returns the status of each key, in their order. A long key may be in its stored form.
 func (a *Admin) KeyStatuses(ctx context.Context, keys []inbox.Key) ([]KeyStatus, error) {
 	all := make([]KeyStatus, len(keys))
 	err := a.detectCitus(ctx)

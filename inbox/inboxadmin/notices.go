@@ -2,13 +2,11 @@ package inboxadmin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
@@ -26,8 +24,6 @@ type Notice struct {
 
 // Notices returns the notices of a consumer, or of all for an empty name, oldest first. limit is their maximum
 // number; zero or negative: 100.
-//
-// The error wraps inbox.ErrSchemaVersion before migration 13, and the database's error if the role may not read inbox_notices.
 func (a *Admin) Notices(ctx context.Context, consumer string, limit int) ([]Notice, error) {
 	notices, err := a.readNotices(ctx, selectedConsumer+` order by started_at, id limit $2`, consumer, pageLimit(limit))
 	if err != nil {
@@ -36,7 +32,7 @@ func (a *Admin) Notices(ctx context.Context, consumer string, limit int) ([]Noti
 	return notices, nil
 }
 
-// GetNotice returns one notice. The error wraps inbox.ErrNotFound if no notice has that id. Other errors are as for Notices.
+// GetNotice returns one notice. The error wraps inbox.ErrNotFound if no notice has that id.
 func (a *Admin) GetNotice(ctx context.Context, id string) (Notice, error) {
 	notices, err := a.readNotices(ctx, `id = $1`, sqlstore.Text(id))
 	if err == nil && len(notices) == 0 {
@@ -49,7 +45,7 @@ func (a *Admin) GetNotice(ctx context.Context, id string) (Notice, error) {
 }
 
 // DismissNotice deletes a notice and returns it. The deletion commits together with its record; see As. It returns the
-// errors of GetNotice, and one that wraps errors.ErrUnsupported for a wrapper that hides the store.
+// errors of GetNotice.
 func (a *Admin) DismissNotice(ctx context.Context, id string) (Notice, error) {
 	n, err := a.GetNotice(ctx, id)
 	if err != nil {
@@ -85,15 +81,8 @@ func (a *Admin) deleteNotice(ctx context.Context, n *Notice) error {
 	})
 }
 
-func (a *Admin) requireNotices(ctx context.Context) error {
-	return sqlstore.RequireMigration(ctx, a.read, sqlstore.NoticeVersion, "a notice of an unfinished call")
-}
-
 // readNotices runs the query with these clauses after WHERE.
 func (a *Admin) readNotices(ctx context.Context, where string, args ...any) ([]Notice, error) {
-	if err := a.requireNotices(ctx); err != nil {
-		return nil, err
-	}
 	query := statement(`select id, consumer, step, correlation_id, started_at from @inbox_notices where `+where, args...)
 	return sqlstore.Query(ctx, a.read, query, func(n *Notice) []any {
 		return []any{&n.ID, &n.Consumer, &n.Step, &n.CorrelationID, (*column.Time)(&n.StartedAt)}
@@ -103,57 +92,11 @@ func (a *Admin) readNotices(ctx context.Context, where string, args ...any) ([]N
 // countNotices counts up to ReadLimit notices.
 func (r *statsReader) countNotices(ctx context.Context) error {
 	const query = `select consumer, count(*) from (select consumer from @inbox_notices where ` + selectedConsumer + ` limit $2) as some_rows group by consumer`
-	err := r.admin.requireNotices(ctx)
-	if err == nil {
-		err = r.admin.query(ctx, query, func(rows sqlstore.Rows) error {
-			var name string
-			var n int64
-			err := rows.Scan(&name, &n)
-			r.consumer(name).Notices = n
-			return err
-		}, r.only, ReadLimit)
-	}
-	if isUnavailable(err) {
-		r.stats.NoticesUnknown = true
-		return nil
-	}
-	return err
-}
-
-// canMoveNotices reports whether inbox_notices is ours, and the role may rename its rows.
-func (a *Admin) canMoveNotices(ctx context.Context) bool {
-	if a.requireNotices(ctx) != nil {
-		return false
-	}
-	probe := statement(`update @inbox_notices set consumer = consumer where false`)
-	return a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, probe) }) == nil
-}
-
-// noticeFindings reports that unfinished runs would expire without a notice. A database without steps needs none.
-// The findings are only information, because an upgrade must not make a check fail.
-func (a *Admin) noticeFindings(ctx context.Context) ([]inbox.Finding, error) {
-	var hasSteps bool
-	err := a.read(ctx, statement(`select exists (select 1 from @inbox_steps)`).Scan(&hasSteps))
-	if hasSteps {
-		err = a.dialect.SQL().CheckNotices(ctx, a.read)
-	}
-	finding := inbox.Finding{
-		Severity: inbox.SeverityInfo, Setting: "inbox_notices",
-		Meaning: "When the key of an unfinished run expires, its external calls are forgotten without a notice.",
-	}
-	switch {
-	case errors.Is(err, inbox.ErrSchemaVersion):
-		finding.Code = "notices_missing"
-		finding.Value = "migration 13 is missing"
-		finding.Advice = "Run `ackafter migrate up`, and add the grants in docs/deploying.md."
-	case errors.Is(err, sqlstore.ErrNoticesDenied):
-		finding.Code = "notices_grant"
-		finding.Value = "this role may not insert"
-		finding.Advice = "Grant insert on inbox_notices to every role that runs a consumer, the middleware or the purge, and exempt it from row-level security."
-	case err == nil, sqlstate.IsDenied(err): // Another finding names a missing privilege on inbox_steps.
-		return nil, nil
-	default:
-		return nil, fmt.Errorf("inboxadmin: check the table of notices: %w", err)
-	}
-	return []inbox.Finding{finding}, nil
+	return r.admin.query(ctx, query, func(rows sqlstore.Rows) error {
+		var name string
+		var n int64
+		err := rows.Scan(&name, &n)
+		r.consumer(name).Notices = n
+		return err
+	}, r.only, ReadLimit)
 }

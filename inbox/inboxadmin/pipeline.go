@@ -176,6 +176,9 @@ func (a *Admin) Resolve(ctx context.Context, f KeyFilter, step string, o pipelin
 // It returns the errors of pipeline.Resolve.
 func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) (Resolved, error) {
 	r := Resolved{Key: key}
+	if err := a.checkActions(ctx); err != nil {
+		return Resolved{}, fmt.Errorf("inboxadmin: resolve: %w", err)
+	}
 	if err := a.resolve(ctx, r.Key, step, o); err != nil {
 		return Resolved{}, err
 	}

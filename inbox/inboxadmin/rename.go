@@ -35,9 +35,8 @@ type RenameRequest struct {
 // horizon, pause and registration to a new name, and updates the cause of its outbox messages. Stop every process of
 // both names first. Afterwards no release starts under the old name, unless it sets inbox.Config.ReplacesKey.
 //
-// It is one transaction, so an interruption changes nothing. The role needs the privileges of a consumer, and
-// delete on inbox_horizons. The pause stays behind with r.Tenant, and if the role may not read inbox_pauses.
-// Reports of lost commits move too, except with r.Tenant or if the role may not update inbox_losses. The same holds for notices.
+// It is one transaction, so an interruption changes nothing. With r.Tenant, the pause, the reports of lost commits and the
+// notices stay behind.
 //
 // If both names have a key, the finished row that expires last stays, and an unfinished run leaves its notices. If both have parked a message, a dead
 // letter takes precedence over a retry, and otherwise the earlier row stays. The horizon becomes the higher of the two.
@@ -54,14 +53,11 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 		err = errors.New("the names must differ")
 	default:
 		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": driver.RenamedDefinition(r.To)}
-		var pauses bool
-		if _, pauses, err = a.pauses(ctx); err == nil {
-			actions := !r.DryRun && a.CheckActions(ctx) == nil
-			losses := !r.DryRun && r.Tenant == "" && a.canMoveLosses(ctx)
-			notices := !r.DryRun && r.Tenant == "" && a.canMoveNotices(ctx)
-			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error {
-				return (&rename{tx, r, a.dialect.SQL(), pauses, actions, losses, notices}).run(ctx)
-			})
+		if !r.DryRun {
+			err = a.checkActions(ctx)
+		}
+		if err == nil {
+			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, a.dialect.SQL()}).run(ctx) })
 		}
 	}
 	if err != nil {
@@ -78,11 +74,7 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 type rename struct {
 	*repair
 	RenameRequest
-	sql     *sqlstore.Dialect
-	pauses  bool // the table inbox_pauses can be read
-	actions bool // the table inbox_actions can be changed
-	losses  bool // the reports of lost commits move too
-	notices bool // the notices move too
+	sql *sqlstore.Dialect
 }
 
 func (r *rename) run(ctx context.Context) error {
@@ -106,7 +98,7 @@ func (r *rename) run(ctx context.Context) error {
 	r.Shared = r.count(ctx, both)
 	r.Parked = r.count(ctx, `@inbox_parked`+r.old())
 	r.Steps = r.count(ctx, `@inbox_steps`+r.old())
-	for _, table := range r.outbox {
+	for _, table := range outboxTables {
 		r.Outbox += r.count(ctx, `@`+table+r.old())
 	}
 	r.moveRegistration(ctx)
@@ -114,13 +106,9 @@ func (r *rename) run(ctx context.Context) error {
 	r.moveMessages(ctx)
 	r.moveHorizon(ctx)
 	r.movePause(ctx)
-	if r.actions {
-		r.write(ctx, `update @inbox_actions as o set consumer = :to`+r.where())
-	}
-	if r.losses {
+	r.write(ctx, `update @inbox_actions as o set consumer = :to`+r.where())
+	if r.Tenant == "" {
 		r.write(ctx, `update @inbox_losses as o set consumer = :to where o.consumer = :from`)
-	}
-	if r.notices {
 		r.write(ctx, `update @inbox_notices as o set consumer = :to where o.consumer = :from`)
 	}
 	// A process may have registered just before the lock.
@@ -280,7 +268,7 @@ func (r *rename) moveMessages(ctx context.Context) {
 	r.move(ctx, "inbox_steps", r.where(), sameKey+` and n.step = o.step`)
 	r.move(ctx, "inbox_replays", r.where(), sameKey)
 	r.move(ctx, "inbox_starts", r.where(), sameMessage)
-	for _, table := range r.outbox {
+	for _, table := range outboxTables {
 		r.write(ctx, `update @`+table+` as o set consumer = :to`+r.where())
 	}
 }
@@ -288,7 +276,7 @@ func (r *rename) moveMessages(ctx context.Context) {
 // movePause moves an operator's pause. The reports of processes expire by themselves.
 func (r *rename) movePause(ctx context.Context) {
 	const old = ` where o.worker = '' and o.consumer = :from`
-	if !r.pauses || r.Tenant != "" || !r.any(ctx, `@inbox_pauses as o`+old) {
+	if r.Tenant != "" || !r.any(ctx, `@inbox_pauses as o`+old) {
 		return
 	}
 	r.delete(ctx, "inbox_pauses", "n", ` where n.worker = '' and n.consumer = :to and n.until is not null

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
@@ -24,10 +23,6 @@ type Repaired struct {
 	// Shared is how many of Keys both names of a RenameConsumer had. Their work may have been done twice.
 	Shared int
 
-	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
-	// not read them.
-	OutboxDenied bool
-
 	// OpenCalls is how many of Undo's Steps are calls whose outcome is unknown. A replay makes them again.
 	OpenCalls int
 }
@@ -37,13 +32,15 @@ func (r *Repaired) detail() string {
 	return fmt.Sprintf("keys: %d, parked: %d, steps: %d, outbox: %d", r.Keys, r.Parked, r.Steps, r.Outbox) + openCallsDetail(r.OpenCalls)
 }
 
+// outboxTables are in the order in which a row passes them.
+var outboxTables = []string{"inbox_scheduled", "inbox_outbox"}
+
 // repair is the transaction of one Undo or RenameConsumer. After an error its methods do nothing, and
 // its queries find nothing.
 type repair struct {
 	Repaired
 	send   sqlstore.Runner
 	dryRun bool
-	outbox []string          // the tables of outbox messages that can be used, in the order in which a row passes them
 	args   map[string]string // the values of :name in the statements
 	err    error
 }
@@ -55,17 +52,8 @@ func (a *Admin) repair(ctx context.Context, dryRun bool, args map[string]string,
 		return Repaired{}, err
 	}
 	r := &repair{dryRun: dryRun, args: args}
-	var err error
-	for _, table := range []string{"inbox_scheduled", "inbox_outbox"} {
-		if err = sqlstore.WrapNoOutbox(a.run(ctx, statement(`select count(*) from @`+table+` where false`).Scan(new(int)))); err == nil {
-			r.outbox = append(r.outbox, table)
-		} else if !outboxUnused(err) {
-			return Repaired{}, err
-		}
-		r.OutboxDenied = r.OutboxDenied || sqlstate.IsDenied(err)
-	}
 	committing := false
-	err = a.dialect.Transact(ctx, a.db, dryRun, func(tx dialect.Querier) error {
+	err := a.dialect.Transact(ctx, a.db, dryRun, func(tx dialect.Querier) error {
 		r.send = dialect.Runner(a.dialect.SQL(), tx)
 		err := do(r)
 		err = cmp.Or(r.err, err) // A failed statement returns no rows, which may have caused do's error.

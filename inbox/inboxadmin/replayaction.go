@@ -45,7 +45,7 @@ where message_key = '' and action = 'replay' and consumer = $1 and {strpos detai
 		}
 		return err
 	}, r.req.Consumer, r.describe(), r.runStart.Add(-continuesFor).UnixMicro())
-	if err != nil && !isUnavailable(err) {
+	if err != nil {
 		return err
 	}
 	if r.id != "" {

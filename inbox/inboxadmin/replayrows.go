@@ -47,7 +47,7 @@ func (r *Replay) deliverBatch(ctx context.Context, messages []*broker.Message) (
 			return 0, err
 		}
 	}
-	// A cancellation must not leave the lanes of an older release blocked for the whole hold.
+	// A cancellation must not leave it unknown whether the batch was stored.
 	const grace = 3 * time.Second
 	ctx, cancel := retry.Outlast(ctx, grace)
 	defer cancel()
@@ -247,7 +247,7 @@ func (r *Replay) count(rows []replayRow) (finished []int64, anyHeld bool) {
 		case c.state == driver.ParkedDiscarded:
 			finished = append(finished, c.id)
 			s.countOutcome(driver.Outcome(r.id.Decode(c.outcome)))
-		case c.blocked, c.state == driver.ParkedDead: // Only an older release leaves a dead letter in its replay row.
+		case c.blocked, c.state == driver.ParkedDead: // A stored replay row can be a dead letter.
 			s.Blocked++
 		default:
 			s.Pending++

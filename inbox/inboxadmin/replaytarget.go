@@ -1,10 +1,8 @@
 package inboxadmin
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -22,12 +20,10 @@ var ErrUnknownLane = errors.New("a replayed message could run beside a live one 
 // they may start again at any time.
 type runningConsumer struct {
 	live                      int
-	olderRelease              string // the worker of an instance that reports no intake
 	sources                   []reportedSource
 	longest                   time.Duration
 	polls, paused, deadBlocks bool
 	unordered, leases         bool
-	reportsNoHandlers         bool // an instance has no intake.Report.Running
 }
 
 type reportedSource struct {
@@ -42,8 +38,8 @@ func (a *Admin) runningConsumer(ctx context.Context, name string) (*runningConsu
 		return c, err
 	}
 	// After a resume, the instances report the pause for a few more seconds.
-	pauses, isReadable, err := a.pauses(ctx)
-	if isReadable {
+	pauses, err := a.pauses(ctx)
+	if err == nil {
 		c.paused = slices.ContainsFunc(pauses, func(p driver.Pause) bool { return p.Consumer == name && p.Reason == driver.PauseOperator })
 	}
 	return c, err
@@ -62,7 +58,7 @@ func sumReports(instances []driver.Instance) *runningConsumer {
 	return c
 }
 
-// sourcesOf returns nothing for RunParked. The lanes of an older release are unknown.
+// sourcesOf returns nothing for RunParked. The lanes of a stored row without a report are unknown.
 func sourcesOf(i *driver.Instance) (sources []reportedSource) {
 	report, hasReport := intake.Decode(i.Intake)
 	for _, endpoint := range i.Endpoints {
@@ -85,19 +81,17 @@ func (c *runningConsumer) keepSources(earlier []reportedSource) {
 }
 
 func (c *runningConsumer) add(i *driver.Instance) {
-	c.live++
 	report, ok := intake.Decode(i.Intake)
 	if !ok {
-		c.olderRelease = cmp.Or(i.Worker, i.ID)
 		return
 	}
+	c.live++
 	c.longest = max(c.longest, report.Longest)
 	c.polls = c.polls || report.Polls
 	c.paused = c.paused || i.Pause == driver.PauseObeyed
 	c.deadBlocks = c.deadBlocks || report.DeadBlocks
 	c.unordered = c.unordered || report.Unordered
 	c.leases = c.leases || report.Leases
-	c.reportsNoHandlers = c.reportsNoHandlers || report.Running == nil
 	for _, s := range sourcesOf(i) {
 		if !slices.Contains(c.sources, s) {
 			c.sources = append(c.sources, s)
@@ -112,8 +106,6 @@ func (c *runningConsumer) refusal() error {
 	switch {
 	case c.live == 0:
 		return errNotRunning
-	case c.olderRelease != "":
-		return fmt.Errorf("the instance on %q runs a release before 0.6.0, which does not report its lanes: upgrade it", c.olderRelease)
 	case !c.polls:
 		return errors.New("no instance of the consumer runs parked messages: Parking.Poll turns that off")
 	case c.paused:

@@ -2,7 +2,6 @@ package inboxadmin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/ackafter/ackafter/inbox"
@@ -59,9 +58,10 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 	writes := []sqlstore.Statement{
 		{SQL: `delete from @inbox_runs where consumer = $1`, Args: args},
 		{SQL: `update @inbox_consumers set last_seen_at = $2 where consumer = $1`, Args: []any{name, driver.RetiredAt}},
+		{SQL: `delete from @inbox_instances where consumer = $1`, Args: args},
 	}
-	if !errors.Is(stats.InstancesErr, inbox.ErrSchemaVersion) {
-		writes = append(writes, sqlstore.Statement{SQL: `delete from @inbox_instances where consumer = $1`, Args: args})
+	if err := a.checkActions(ctx); err != nil {
+		return false, err
 	}
 	return true, a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, writes...) })
 }

@@ -9,17 +9,15 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // windows holds the retention of each consumer whose keys expire.
 type windows map[string]time.Duration
 
-// windows returns none to a role that may not read the consumers, so that it can still retry.
 func (a *Admin) windows(ctx context.Context) (windows, error) {
 	consumers, err := a.Consumers(ctx)
-	if err != nil && !sqlstate.IsDenied(err) {
+	if err != nil {
 		return nil, err
 	}
 	all := windows{}

@@ -35,29 +35,20 @@ type Stats struct {
 	Purge PurgeStats
 	// Consumers is ordered by name.
 	Consumers []ConsumerStats
-	// Outbox is the result of Admin.CountOutbox, if OutboxCounted. It is not counted for a single
-	// consumer, on tables without an outbox, or if the database role may not read it.
-	Outbox        []driver.OutboxBacklog
-	OutboxCounted bool
+	// Outbox is the result of Admin.CountOutbox, unless a consumer is selected.
+	Outbox []driver.OutboxBacklog
 	// Pauses are those of the selected consumers, and without a selection also of destinations: the operators'
-	// and those that processes report. PausesRead is false on tables older than migrations.FlowVersion, and if
-	// the database role may not read inbox_pauses.
-	Pauses     []driver.Pause
-	PausesRead bool
+	// and those that processes report.
+	Pauses []driver.Pause
 	// States has the selected consumers that have a state or a report.
 	States map[string]ConsumerState
 	// Relays has the last report of each relay for each of its destinations, unless a consumer is selected.
 	Relays []driver.Instance
-	// InstancesErr is why the reports of instances cannot be read, as for Admin.Instances, or nil.
-	InstancesErr error
 	// UnfinishedUnknown means that ConsumerStats.Unfinished is not counted: the keys are Estimated and there are
-	// MaxCount or more steps, or the database role may not read inbox_steps.
+	// MaxCount or more steps.
 	UnfinishedUnknown bool
-	// NoticesUnknown means that ConsumerStats.Notices is not counted: the tables are older than version 13, or the
-	// database role may not read inbox_notices.
-	NoticesUnknown bool
 	// UndonePartial means that ConsumerStats.Undone may be too low: only the keys among the newest 10,000 parts of actions
-	// are counted, and none if the database role may not read inbox_actions.
+	// are counted.
 	UndonePartial bool
 }
 
@@ -299,9 +290,5 @@ func (r *statsReader) readOutbox(ctx context.Context) (err error) {
 		return nil
 	}
 	r.stats.Outbox, err = r.admin.CountOutbox(ctx)
-	r.stats.OutboxCounted = err == nil
-	if outboxUnused(err) {
-		return nil
-	}
 	return err
 }

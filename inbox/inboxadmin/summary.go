@@ -12,15 +12,13 @@ import (
 type Summary struct {
 	// Consumers is ordered by name. Their Keys, LastMinute, LastHour, Duplicates, Unfinished and Undone are not measured.
 	Consumers []ConsumerStats
-	// Purge, Outbox and OutboxCounted are those of Stats.
-	Purge         PurgeStats
-	Outbox        []driver.OutboxBacklog
-	OutboxCounted bool
+	// Purge and Outbox are those of Stats.
+	Purge  PurgeStats
+	Outbox []driver.OutboxBacklog
 	// These are those of Stats too.
-	States       map[string]ConsumerState
-	Pauses       []driver.Pause
-	Relays       []driver.Instance
-	InstancesErr error
+	States map[string]ConsumerState
+	Pauses []driver.Pause
+	Relays []driver.Instance
 
 	// These report that there are ReadLimit or more expired keys, pending parked messages, dead letters
 	// or outbox messages. The counts and ages of that kind are then lower bounds.
@@ -42,7 +40,6 @@ func (a *Admin) Summary(ctx context.Context) (Summary, error) {
 	r.summary.States = stats.States
 	r.summary.Pauses = stats.Pauses
 	r.summary.Relays = stats.Relays
-	r.summary.InstancesErr = stats.InstancesErr
 	return r.summary, nil
 }
 
@@ -90,10 +87,6 @@ group by destination order by destination`, func(rows sqlstore.Rows) error {
 		total = total + b.Messages
 		return err
 	}, ReadLimit)
-	s.OutboxCounted = err == nil
 	s.OutboxCapped = total == ReadLimit
-	if outboxUnused(sqlstore.WrapNoOutbox(err)) {
-		return nil
-	}
 	return err
 }

@@ -1,9 +1,7 @@
 package inboxadmin
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -65,7 +63,7 @@ type undoPart struct {
 }
 
 func (a *Admin) newUndoneSearch(ctx context.Context, only string) (*undoneSearch, error) {
-	if err := cmp.Or(a.requireActions(ctx), a.detectCitus(ctx)); err != nil {
+	if err := a.detectCitus(ctx); err != nil {
 		return nil, err
 	}
 	now, err := a.Now(ctx)
@@ -143,16 +141,13 @@ func (s *undoneSearch) addPage(ctx context.Context, page []undoPart) error {
 	return err
 }
 
-// countRecentUndone counts undone keys by consumer. isPartial means that there may be more. Tables without actions have none.
+// countRecentUndone counts undone keys by consumer. isPartial means that there may be more.
 func (a *Admin) countRecentUndone(ctx context.Context, only string) (counts map[string]int64, isPartial bool, err error) {
 	search, err := a.newUndoneSearch(ctx, only)
 	if err == nil {
 		isPartial, err = search.readRecent(ctx)
 	}
-	switch {
-	case isUnavailable(err):
-		return nil, !errors.Is(err, inbox.ErrSchemaVersion), nil
-	case err != nil:
+	if err != nil {
 		return nil, false, err
 	}
 	counts = map[string]int64{}

@@ -97,7 +97,7 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 	for _, table := range []string{"inbox", "inbox_steps", "inbox_replays"} {
 		u.delete(ctx, table, undoneRows(table), handled)
 	}
-	for _, table := range u.tx.outbox {
+	for _, table := range outboxTables {
 		u.tx.Outbox += u.count(ctx, table, ofUndoneKeys, handled)
 		u.delete(ctx, table, ofUndoneKeys, handled)
 	}

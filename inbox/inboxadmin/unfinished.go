@@ -7,7 +7,6 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
@@ -68,15 +67,6 @@ order by s.started_at, {bytewise s.tenant}, s.consumer, s.message_key, s.step li
 
 // readUnfinished must follow readKeys.
 func (r *statsReader) readUnfinished(ctx context.Context) error {
-	err := r.countUnfinished(ctx)
-	if sqlstate.IsDenied(err) {
-		r.stats.UnfinishedUnknown = true
-		return nil
-	}
-	return err
-}
-
-func (r *statsReader) countUnfinished(ctx context.Context) error {
 	a := r.admin
 	if r.stats.Estimated { // A sample would miss the few unfinished runs, and a join of two large tables takes too long.
 		var steps int64

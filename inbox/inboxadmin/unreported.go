@@ -17,7 +17,7 @@ type groupTopic struct{ group, endpoint string }
 
 // unreportedPartitions describes the partitions that no live instance reports as its own, or returns "". Their owner may
 // have crashed or lost the database, or be another program. It skips a group with a member that does not list its
-// partitions, as older releases and joining members do not.
+// partitions, as a joining member does not.
 func unreportedPartitions(live []*driver.Instance) string {
 	counts := map[groupTopic]int{}
 	reported := map[groupTopic][]int32{}

@@ -13,11 +13,10 @@ import (
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
 // migrate up" does. It creates Config.Schema if that is missing. Any number of instances may call it
 // at once, also through a transaction-mode pooler: they wait for one lock, and each migration runs once, in
-// a transaction. If the tables are current, it only reads their version. If the role may not change
-// tables that have at least migrations.MinVersion, it leaves them and returns nil.
+// a transaction. If the tables are current, it only reads their version.
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
-// if a newer release has made the tables unusable for this one.
+// if a newer release has made the tables unusable for this one, or if they are too old and the role may not change them.
 func (s *Store) Migrate(ctx context.Context) error {
 	connect := func(ctx context.Context) (migrate.Conn, error) {
 		conn, err := s.pool.Acquire(ctx)

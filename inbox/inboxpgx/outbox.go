@@ -17,7 +17,7 @@ func (s *Store) AddOutbox(ctx context.Context, tx pgx.Tx, rows []driver.OutboxRe
 		return errors.New("inboxpgx: add to the outbox: tx must not be nil")
 	}
 	if err := sqlstore.AddOutbox(ctx, s.sql, s.runner(tx), rows); err != nil {
-		return fmt.Errorf("inboxpgx: add to the outbox: %w", sqlstore.WrapNoOutbox(err))
+		return fmt.Errorf("inboxpgx: add to the outbox: %w", sqlstore.WrapNoSchema(err))
 	}
 	return nil
 }
@@ -28,7 +28,7 @@ func (s *Store) AddScheduled(ctx context.Context, tx pgx.Tx, row driver.OutboxRe
 		return errors.New("inboxpgx: schedule a message: tx must not be nil")
 	}
 	if err := sqlstore.AddScheduled(ctx, s.sql, s.runner(tx), &row); err != nil {
-		return fmt.Errorf("inboxpgx: schedule a message: %w", sqlstore.WrapNoOutbox(err))
+		return fmt.Errorf("inboxpgx: schedule a message: %w", sqlstore.WrapNoSchema(err))
 	}
 	return nil
 }
@@ -40,7 +40,7 @@ func (s *Store) CancelScheduled(ctx context.Context, tx pgx.Tx, tenant, messageI
 	}
 	found, err := sqlstore.CancelScheduled(ctx, s.sql, s.runner(tx), tenant, messageID)
 	if err != nil {
-		return false, fmt.Errorf("inboxpgx: cancel a message: %w", sqlstore.WrapNoOutbox(err))
+		return false, fmt.Errorf("inboxpgx: cancel a message: %w", sqlstore.WrapNoSchema(err))
 	}
 	return found, nil
 }

@@ -16,7 +16,7 @@ func (s *Store) AddOutbox(ctx context.Context, tx *sql.Tx, rows []driver.OutboxR
 		return errors.New("inboxsql: add to the outbox: tx must not be nil")
 	}
 	if err := sqlstore.AddOutbox(ctx, s.sql, s.runner(tx), rows); err != nil {
-		return fmt.Errorf("inboxsql: add to the outbox: %w", sqlstore.WrapNoOutbox(wrapIfConnLost(err)))
+		return fmt.Errorf("inboxsql: add to the outbox: %w", sqlstore.WrapNoSchema(wrapIfConnLost(err)))
 	}
 	return nil
 }
@@ -27,7 +27,7 @@ func (s *Store) AddScheduled(ctx context.Context, tx *sql.Tx, row driver.OutboxR
 		return errors.New("inboxsql: schedule a message: tx must not be nil")
 	}
 	if err := sqlstore.AddScheduled(ctx, s.sql, s.runner(tx), &row); err != nil {
-		return fmt.Errorf("inboxsql: schedule a message: %w", sqlstore.WrapNoOutbox(wrapIfConnLost(err)))
+		return fmt.Errorf("inboxsql: schedule a message: %w", sqlstore.WrapNoSchema(wrapIfConnLost(err)))
 	}
 	return nil
 }
@@ -39,7 +39,7 @@ func (s *Store) CancelScheduled(ctx context.Context, tx *sql.Tx, tenant, message
 	}
 	found, err := sqlstore.CancelScheduled(ctx, s.sql, s.runner(tx), tenant, messageID)
 	if err != nil {
-		return false, fmt.Errorf("inboxsql: cancel a message: %w", sqlstore.WrapNoOutbox(wrapIfConnLost(err)))
+		return false, fmt.Errorf("inboxsql: cancel a message: %w", sqlstore.WrapNoSchema(wrapIfConnLost(err)))
 	}
 	return found, nil
 }

@@ -85,8 +85,5 @@ func (r *request) notice() string {
 	if held, err := positive(r.query, "held"); err == nil {
 		text += " " + display.Held(int(held))
 	}
-	if unprotected, err := positive(r.query, "unprotected"); err == nil {
-		text += " " + display.Unprotected(int(unprotected))
-	}
 	return text
 }

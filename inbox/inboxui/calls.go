@@ -13,7 +13,6 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -27,8 +26,6 @@ type calls struct {
 	Notices    []inboxadmin.Notice
 	// These are like More.
 	MoreUnfinished, MoreNotices bool
-	// NoNotices is why the notices cannot be read, or empty.
-	NoNotices string
 }
 
 func getCalls(ctx context.Context, r *request) (_ response, err error) {
@@ -40,12 +37,7 @@ func getCalls(ctx context.Context, r *request) (_ response, err error) {
 	if v.Unfinished, err = r.admin.UnfinishedCalls(ctx, consumer, pageSize); err != nil {
 		return nil, err
 	}
-	switch v.Notices, err = r.admin.Notices(ctx, consumer, pageSize); {
-	case errors.Is(err, inbox.ErrSchemaVersion):
-		v.NoNotices = "Expired runs leave no notices until ackafter migrate up has run."
-	case sqlstate.IsDenied(err):
-		v.NoNotices = "The notices of expired runs are not listed, because the dashboard's role may not read inbox_notices."
-	case err != nil:
+	if v.Notices, err = r.admin.Notices(ctx, consumer, pageSize); err != nil {
 		return nil, err
 	}
 	v.More = len(v.Calls) >= pageSize

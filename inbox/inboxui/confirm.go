@@ -187,14 +187,14 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 			skipped += s.Count
 		}
 	}
-	next = extend(next, "held", unlessZero(result.Held), "unprotected", unlessZero(result.Unprotected))
+	next = extend(next, "held", unlessZero(result.Held))
 	return withNotice(next, string(req.Action), result.Count, skipped), nil
 }
 
 // fixOldest fixes the last message of a request for only the oldest ones. It returns an error if the selection
 // has changed, because a repeated request would then take the next ones.
 func (r *request) fixOldest(ctx context.Context, req *inboxadmin.BulkRequest) error {
-	shown, _ := positive(r.query, "count") // Zero in the URLs of earlier releases.
+	shown, _ := positive(r.query, "count") // Zero if the URL has none.
 	if int64(req.Limit) >= shown {
 		return nil
 	}

@@ -235,8 +235,8 @@ func (d *dashboard) explain(err error) *statusError {
 		e.Text = "The inbox tables are missing or too old. Check the database URL and inboxadmin.Config.Schema, or run ackafter migrate up."
 	case sqlstate.IsDenied(err):
 		e.status = http.StatusForbidden
-		e.Text = "The dashboard's database role lacks a privilege. Pages need select on the inbox tables, " +
-			"retrying and discarding need update on inbox_parked, and the other actions need the service's grants."
+		e.Text = "The dashboard's database role lacks a privilege. For pages, run the statements of: ackafter migrate grants ROLE --read-only. " +
+			"For actions, run those of: ackafter migrate grants ROLE --operator."
 	}
 	return e
 }

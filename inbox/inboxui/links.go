@@ -33,7 +33,7 @@ func extend(to string, pairs ...string) string {
 // here returns the URL of the current page with some parameters replaced. It drops the report of an action.
 func (r *request) here(pairs ...string) string {
 	query := maps.Clone(r.query)
-	for _, name := range []string{"done", "changed", "skipped", "held", "unprotected"} {
+	for _, name := range []string{"done", "changed", "skipped", "held"} {
 		query.Del(name)
 	}
 	for i := 0; i < len(pairs); i += 2 {

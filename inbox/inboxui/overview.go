@@ -23,7 +23,7 @@ var periods = []string{"5m", "1h", "24h"}
 const defaultPeriod = "1h"
 
 // restrictions are the codes of findings that are problems for a consumer, but normal for an operator's connection.
-var restrictions = []string{"privileges", "feature_grant", "read_only", "standby", "notices_grant", health.GrantCode}
+var restrictions = []string{health.PrivilegesCode, health.OutboxPrivilegesCode, "read_only", "standby"}
 
 // overview is the data of the template "overview".
 type overview struct {
@@ -41,8 +41,6 @@ type overview struct {
 	Restricted bool // a consumer could not run on the dashboard's connection
 	// The page is still useful if one of these parts fails.
 	ChartError, FindingsError *statusError
-	// NoStates is why the states of instances are unknown, or empty.
-	NoStates string
 }
 
 // consumerCard is the part of the overview for one consumer.
@@ -122,9 +120,6 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), ignoredPausesFirst, withDeadLettersFirst)
 	})
 	v.Destinations = r.destinations(&v.Summary)
-	if v.InstancesErr != nil {
-		v.NoStates = v.InstancesErr.Error()
-	}
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {
 		v.FindingsError = r.explain(err)
 	}

@@ -140,9 +140,6 @@ func (m *member) ifOwner(work func()) {
 	}
 }
 
-// Enable does nothing: no fault may turn checkpoints off for good.
-func (*member) Enable(bool) {}
-
 func (m *member) Offsets() (owned []checkpoint.Offset) {
 	m.ifOwner(func() {
 		owned = append(owned, checkpoint.Offset{

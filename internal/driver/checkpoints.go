@@ -21,8 +21,7 @@ const (
 	LossRetention = 7 * 24 * time.Hour
 )
 
-// Checkpoints keeps checkpoints and reports. Its methods may be called concurrently. Before their migration they return
-// ErrSchemaVersion.
+// Checkpoints keeps checkpoints and reports. Its methods may be called concurrently.
 //
 // A pooler can send a query outside a transaction to a standby. So whatever can prove a loss is read on the primary.
 type Checkpoints interface {
@@ -50,9 +49,7 @@ type Checkpoints interface {
 	// PrimaryLosses is Losses on a server that accepts writes.
 	PrimaryLosses(ctx context.Context, consumer string) ([]Loss, error)
 
-	// Grants says which calls the role may try. Unlike a rejected call, it leaves no error in the server's log.
-	Grants(ctx context.Context) (CheckpointGrants, error)
-	// LaggingSequences returns the tables whose next id is not above all stored ids. It needs no migration. With an
+	// LaggingSequences returns the tables whose next id is not above all stored ids. With an
 	// error it also returns those that it has found.
 	LaggingSequences(ctx context.Context) ([]LaggingSequence, error)
 }
@@ -71,9 +68,6 @@ type LossEvidence interface {
 
 // OlderRows is the result of Evidence.OlderRows.
 type OlderRows struct{ Checkpoints, Keys, Consumers bool }
-
-// CheckpointGrants is the result of Store.Grants. A field is false only if a privilege is known to be missing.
-type CheckpointGrants struct{ SaveCheckpoints, ReadLosses bool }
 
 // LaggingSequence is a table whose sequence lags behind its ids, and the SQL that advances it.
 type LaggingSequence struct{ Table, Advance string }

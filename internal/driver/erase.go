@@ -75,12 +75,6 @@ type Erased struct {
 	Steps   int // erased steps of pipelines
 	Actions int // stored actions of operators whose error and original body were erased, or that were deleted
 
-	// OutboxDenied means that the outbox or its scheduled messages were skipped, because the database role may
-	// not read them.
-	OutboxDenied bool
-	// ActionsDenied means the same for the stored actions and the reports of instances.
-	ActionsDenied bool
-
 	// Busy is how many parked messages and keys were skipped because they are in progress.
 	Busy int
 

@@ -3,13 +3,18 @@ package driver
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // The errors that stores wrap. Package inbox has the same values and describes each.
 var (
 	ErrNoSchema      = errors.New("the inbox tables are missing (make them with `ackafter migrate up`)")
 	ErrSchemaVersion = errors.New("the inbox tables have another version")
+	ErrPrivilege     = errors.New("the database role lacks privileges")
 	ErrNotFound      = errors.New("not found")
 	ErrInFlight      = errors.New("the key is being worked on elsewhere")
 	ErrLeaseLost     = errors.New("the lease of the key was lost")
@@ -59,6 +64,30 @@ func (e *SchemaVersionError) Error() string {
 
 // Is reports whether target is ErrSchemaVersion.
 func (e *SchemaVersionError) Is(target error) bool { return target == ErrSchemaVersion }
+
+// PrivilegeError is an ErrPrivilege with all that is missing.
+type PrivilegeError struct {
+	Role string
+	// Missing has the privileges that the role lacks, by table. If it may not use a table's schema, those are all that it needs.
+	Missing map[string]tables.Privilege
+	// Statements grant them.
+	Statements []string
+}
+
+func (e *PrivilegeError) Error() string {
+	return fmt.Sprintf("the database role %q lacks privileges; run these statements as the owner of the tables:\n%s", e.Role, strings.Join(e.Statements, "\n"))
+}
+
+// Is reports whether target is ErrPrivilege.
+func (e *PrivilegeError) Is(target error) bool { return target == ErrPrivilege }
+
+// SQLState returns the code with which the database would reject the statements of the role.
+func (e *PrivilegeError) SQLState() string { return sqlstate.InsufficientPrivilege }
+
+// IsSetupError reports whether err needs a migration, a grant or a change of configuration, so that retrying cannot help.
+func IsSetupError(err error) bool {
+	return errors.Is(err, ErrNoSchema) || errors.Is(err, ErrSchemaVersion) || errors.Is(err, ErrPrivilege) || errors.As(err, new(*KeyDefinitionError))
+}
 
 // StatementError is a failed statement of a handler. Stores wrap it together with ErrSwallowed.
 type StatementError struct {

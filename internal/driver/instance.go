@@ -10,7 +10,7 @@ import (
 const InstanceTimeout = 30 * time.Second
 
 // InstanceRecorder keeps what processes report about themselves. Its methods may be
-// called concurrently. Their errors wrap ErrSchemaVersion if migration 10 has not run.
+// called concurrently.
 type InstanceRecorder interface {
 	// SaveInstances stores a heartbeat of each instance in one transaction. It replaces the one with the same
 	// Consumer, Destination and ID, and sets Started and Beat itself.
@@ -41,12 +41,12 @@ type Instance struct {
 	Endpoints []string
 	Group     string
 
-	// State, Since, Reason and Error are its WorkStatus. A relay of an older release has none. After a stop, State
+	// State, Since, Reason and Error are its WorkStatus. After a stop, State
 	// is Down if Run returned an error, and otherwise the last one. Eraser.Erase clears Error.
 	State         WorkState
 	Since         time.Time
 	Reason, Error string
-	// Pause says whether it follows an operator's pause. It is empty for older releases.
+	// Pause says whether it follows an operator's pause.
 	Pause PauseReport
 
 	// The other fields are set only for a consumer.
@@ -59,7 +59,7 @@ type Instance struct {
 	// Settings names those of Tenant, Fingerprint, EventTime and Filter that its inbox.Config has. After a change of
 	// the key function it also has "Key=" and "PreviousKey=", or "ReplacesKey=", each followed by a definition.
 	Settings []string
-	// Intake tells a replay how the instance orders messages. A store keeps it as opaque text. It is empty for older releases.
+	// Intake tells a replay how the instance orders messages. A store keeps it as opaque text.
 	Intake string
 }
 
@@ -75,9 +75,8 @@ type PauseReport string
 
 // The reports.
 const (
-	PauseUnseen     PauseReport = "unseen"     // it has read no pause
-	PauseObeyed     PauseReport = "obeyed"     // it has paused
-	PauseUnreadable PauseReport = "unreadable" // the database rejects its reads of inbox_pauses
+	PauseUnseen PauseReport = "unseen" // it has read no pause
+	PauseObeyed PauseReport = "obeyed" // it has paused
 )
 
 // WorkStatus is a state with its start and its cause. The zero value means unknown.

@@ -34,9 +34,6 @@ type OutboxWriter[Tx any] interface {
 //
 // A row is ready unless a row of its destination and lane has a RetryAt.
 type OutboxQueue interface {
-	// CheckOutbox is Store.Check for the outbox tables.
-	CheckOutbox(ctx context.Context) error
-
 	// PollOutbox returns those of the destinations that have a row whose RetryAt is unset or has passed. It
 	// is one statement and writes nothing.
 	PollOutbox(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error)

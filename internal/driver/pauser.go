@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Pauser keeps pauses. Its methods may be called concurrently. Their errors
-// wrap ErrSchemaVersion if migration 9 has not run.
+// Pauser keeps pauses. Its methods may be called concurrently.
 type Pauser interface {
 	// Pauses returns the pauses of operators that have not ended, by consumer and destination. With
 	// ofWorkers it also returns those that processes have reported. It writes nothing.

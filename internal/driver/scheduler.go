@@ -9,7 +9,7 @@ import (
 // ScheduleQueue moves scheduled messages into the outbox when they are due. Until then, no method of OutboxQueue sees them.
 type ScheduleQueue interface {
 	// PollScheduled returns those of the destinations that have a row that is due by the database's clock. It
-	// writes nothing. The error wraps ErrSchemaVersion if migration 9 has not run.
+	// writes nothing.
 	PollScheduled(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error)
 
 	// MoveScheduled moves up to limit due rows into the outbox in one transaction, and returns them without

@@ -3,6 +3,8 @@ package driver
 import (
 	"context"
 	"time"
+
+	"github.com/ackafter/ackafter/internal/schema/tables"
 )
 
 // Store keeps the inbox in a database. Tx is the transaction type that handlers get. Its errors wrap the database
@@ -72,8 +74,12 @@ type Tables interface {
 	ServerSampler
 
 	// Check returns ErrNoSchema if the tables are missing, and ErrSchemaVersion if this release
-	// cannot use them.
+	// cannot use them. It is cheap, and needs only the privilege to read inbox_schema.
 	Check(ctx context.Context) error
+
+	// CheckAccess returns a *PrivilegeError if the role lacks a privilege that the uses need, and otherwise the errors of
+	// Check about the tables. It writes nothing, and works on a standby. On MySQL it takes many round trips.
+	CheckAccess(ctx context.Context, uses tables.Use) error
 
 	// Register records a consumer and the definition of its key. If another definition is stored,
 	// it returns a *KeyDefinitionError, unless r.Replaces names the stored one.

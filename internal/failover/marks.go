@@ -98,7 +98,7 @@ func (w *Watch) judgeMark(o *checkpoint.Offset, state driver.CheckpointState, fo
 		o.Stored = checkpoint.None
 		return
 	}
-	identity, hasIdentity := state.Rows[driver.IdentityPrefix+o.Name] // Release 0.6.0 stored none.
+	identity, hasIdentity := state.Rows[driver.IdentityPrefix+o.Name] // Checkpoints stored by release 0.6.0 have none.
 	if hasIdentity && identity.Position != w.identitySum() {
 		o.Stored = checkpoint.None // The mark can only fit by chance.
 	}

@@ -142,7 +142,7 @@ func (w *Watch) restartPartition(ctx context.Context, o *checkpoint.Offset, stat
 	}
 	r := restartOf(*o, row.Position, w.lostOrigin(o.Name, state))
 	found.add(*o, r, row.SavedAt)
-	// This is usual after a skip or beside an older release. But after a restore, a manual rewind may have been too short.
+	// This is usual after a skip. But after a restore, a manual rewind may have been too short.
 	if isOverruled := o.Stored == checkpoint.None && hasRow && row.Position < o.Acked; isOverruled {
 		w.reports.noteSkip(o.Name, checkpoint.Range{From: row.Position, To: o.Acked})
 		if o.Start == checkpoint.AtGroupOffset { // Otherwise judgeStart has reported any skipped records.

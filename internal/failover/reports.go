@@ -27,7 +27,6 @@ type reports struct {
 	pendingChecks []pendingCheck // those that are not yet in their reports; anybody may add one under mu
 
 	readAt     time.Time
-	unreadable bool      // the database has rejected the last read
 	rejectedAt time.Time // when the database last rejected a write of a report
 }
 
@@ -108,22 +107,14 @@ func (w *Watch) refreshReports(ctx context.Context) error {
 
 func (w *Watch) readReports(ctx context.Context, read func(ctx context.Context, consumer string) ([]driver.Loss, error)) error {
 	r := &w.reports
-	if r.unreadable { // The server would log each rejected query.
-		grants, err := w.cfg.Store.Grants(ctx)
-		if err != nil || !grants.ReadLosses {
-			r.readAt = time.Now()
-			return err
-		}
-	}
 	stored, err := read(ctx, w.cfg.Consumer)
-	r.unreadable = w.isRejection(ctx, err)
 	switch {
 	case err == nil:
 		isUnsaved := func(loss driver.Loss) bool {
 			return slices.ContainsFunc(r.unsaved, func(other driver.Loss) bool { return other.ID == loss.ID })
 		}
 		r.set(slices.DeleteFunc(stored, isUnsaved), r.unsaved)
-	case !r.unreadable:
+	case !w.isRejection(ctx, err): // A report that cannot be decoded must not stop the checkpoints.
 		return err
 	}
 	r.readAt = time.Now()

@@ -27,7 +27,7 @@ func hasMoved(o checkpoint.Offset) bool    { return !o.Suspended && o.Acked != o
 // step does what is due.
 func (w *Watch) step(ctx context.Context) error {
 	if !w.on.Load() {
-		if err := w.turnOnIfPossible(ctx); err != nil || !w.on.Load() {
+		if err := w.turnOn(ctx); err != nil {
 			return err
 		}
 	}
@@ -39,28 +39,9 @@ func (w *Watch) step(ctx context.Context) error {
 	}
 	if w.saved != 0 && !w.swept {
 		w.swept = true
-		_ = w.cfg.Store.Sweep(ctx) // The next process tries again.
+		w.cfg.Failed(w.cfg.Store.Sweep(ctx)) // The next process tries again.
 	}
 	return nil
-}
-
-// turnOnIfPossible asks for the grants before it repeats a rejected call, which the server would log each time.
-func (w *Watch) turnOnIfPossible(ctx context.Context) error {
-	if !w.sources.areDisabled() {
-		return w.turnOn(ctx)
-	}
-	if time.Since(w.checkedAt) < rejectionGrace {
-		return nil
-	}
-	grants, err := w.cfg.Store.Grants(ctx)
-	if err != nil {
-		return err
-	}
-	if !grants.SaveCheckpoints {
-		w.checkedAt = time.Now()
-		return nil
-	}
-	return w.turnOn(ctx)
 }
 
 func (w *Watch) saveOrCheck(ctx context.Context) error {

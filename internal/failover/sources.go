@@ -12,7 +12,6 @@ import (
 type sources struct {
 	mu       sync.Mutex
 	attached map[checkpoint.Source]*keeper
-	disabled bool
 }
 
 func (s *sources) offsets() (all []checkpoint.Offset) {
@@ -22,21 +21,6 @@ func (s *sources) offsets() (all []checkpoint.Offset) {
 		all = append(all, source.Offsets()...)
 	}
 	return all
-}
-
-func (s *sources) enable(on bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.disabled = !on
-	for source := range s.attached {
-		source.Enable(on)
-	}
-}
-
-func (s *sources) areDisabled() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.disabled
 }
 
 // keeper implements checkpoint.Keeper for one Run.
@@ -66,7 +50,6 @@ func (k *keeper) Attach(source checkpoint.Source) {
 		s.attached = map[checkpoint.Source]*keeper{}
 	}
 	s.attached[source] = k
-	source.Enable(!s.disabled)
 	k.Wake()
 }
 

@@ -3,14 +3,11 @@ package failover
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/loop/job"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 const (
@@ -18,9 +15,6 @@ const (
 	saveInterval = time.Second
 	// checkInterval is that time for other work, and the time between two reads of an idle process.
 	checkInterval = 5 * time.Second
-	// rejectionGrace is how long the database may reject checkpoints that have worked before the Watch turns them off. A
-	// restore or a change of credentials can cause such errors. It is also the time between two tries to turn them on.
-	rejectionGrace = 15 * time.Second
 	// stopTimeout is how long the database may delay the end of a Run.
 	stopTimeout = 2 * time.Second
 )
@@ -52,7 +46,7 @@ type Watch struct {
 	started  time.Time
 	wake     job.Wake
 	runs     atomic.Int32
-	on       atomic.Bool // the tables are known to be usable
+	on       atomic.Bool // the checkpoints have been read once
 
 	servers servers
 	commits commits
@@ -61,16 +55,15 @@ type Watch struct {
 	shared  sharedGroup
 
 	// lock protects the fields below, and is held during calls of the store.
-	lock          chan struct{}
-	saved         int64  // the process's checkpoint; 0: none
-	firstSaved    int64  // the first value of saved
-	primary       string // the server on which the checkpoints were last read
-	checkedAt     time.Time
-	swept         bool
-	origins       map[string]origin  // by the name of a checkpoint
-	acked         map[string]lastAck // by the source of each partition that this process has had
-	rejectedSince time.Time
-	failures      job.FailureLog
+	lock       chan struct{}
+	saved      int64  // the process's checkpoint; 0: none
+	firstSaved int64  // the first value of saved
+	primary    string // the server on which the checkpoints were last read
+	checkedAt  time.Time
+	swept      bool
+	origins    map[string]origin  // by the name of a checkpoint
+	acked      map[string]lastAck // by the source of each partition that this process has had
+	failures   job.FailureLog
 }
 
 // New returns a Watch. It does not use the database.
@@ -168,7 +161,7 @@ func (w *Watch) Losses() []driver.Loss {
 	return w.reports.list()
 }
 
-// withLock calls work under the lock. It turns checkpoints off if they cannot work, and then returns nil.
+// withLock calls work under the lock.
 func (w *Watch) withLock(ctx context.Context, work func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, job.PollTimeout)
 	defer cancel()
@@ -182,10 +175,6 @@ func (w *Watch) withLock(ctx context.Context, work func(context.Context) error) 
 	if err == nil {
 		return nil
 	}
-	if w.isLasting(limited, err) {
-		w.turnOff(ctx, err)
-		return nil
-	}
 	w.servers.forgetPeers()
 	if w.cfg.DB.Classify(err) != driver.ClassUnavailable { // The consumer reports an outage.
 		w.failures.Note(ctx, w.cfg.Env, err)
@@ -196,29 +185,13 @@ func (w *Watch) withLock(ctx context.Context, work func(context.Context) error) 
 // succeeded follows a call that has done all that was due.
 func (w *Watch) succeeded(ctx context.Context) {
 	w.checkedAt = time.Now()
-	w.rejectedSince = time.Time{}
 	w.failures.Note(ctx, w.cfg.Env, nil)
 }
 
+// isRejection reports whether a working database has rejected a call. It passes the error on, in case a privilege was revoked.
 func (w *Watch) isRejection(ctx context.Context, err error) bool {
+	w.cfg.Failed(err)
 	return err != nil && ctx.Err() == nil && w.cfg.DB.Classify(err) == driver.ClassMessage
-}
-
-// isLasting reports whether a working database will keep rejecting checkpoints, as for a missing migration or grant.
-func (w *Watch) isLasting(ctx context.Context, err error) bool {
-	if errors.Is(err, driver.ErrSchemaVersion) && !errors.Is(err, driver.ErrNoSchema) {
-		return true
-	}
-	if !w.isRejection(ctx, err) || w.cfg.DB.Check(ctx) != nil {
-		w.rejectedSince = time.Time{}
-		return false
-	}
-	if w.rejectedSince.IsZero() {
-		w.rejectedSince = time.Now()
-	}
-	isClear := sqlstate.RejectsStatement(err) || errors.Is(err, driver.ErrNoSchema)
-	neverWorked := w.saved == 0 && isClear
-	return neverWorked || time.Since(w.rejectedSince) >= rejectionGrace
 }
 
 func (w *Watch) turnOn(ctx context.Context) error {
@@ -229,21 +202,5 @@ func (w *Watch) turnOn(ctx context.Context) error {
 	w.servers.reset(state.Server)
 	w.primary = state.Server
 	w.on.Store(true)
-	w.sources.enable(true)
 	return w.readReports(ctx, w.cfg.Store.Losses)
-}
-
-func (w *Watch) turnOff(ctx context.Context, cause error) {
-	level := slog.LevelDebug // The check at the start reports what is missing.
-	if w.saved != 0 {
-		level = slog.LevelWarn
-	}
-	w.cfg.Log.LogAttrs(ctx, level, "inbox: checkpoints are off: the consumer cannot notice or recover lost commits", slog.Any("error", cause))
-	w.on.Store(false)
-	w.sources.enable(false)
-	w.commits.clear()
-	clear(w.origins)
-	w.saved = 0
-	w.firstSaved = 0
-	w.checkedAt = time.Now()
 }

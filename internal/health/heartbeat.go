@@ -12,7 +12,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // This file stores what a consumer's Run or a relay reports about itself, and finds other processes that
@@ -36,6 +35,8 @@ type Heartbeat struct {
 	Store  driver.InstanceRecorder
 	Worker string
 	Log    *slog.Logger
+	// Access is told of failed heartbeats.
+	Access *Access
 	// Package begins the log messages.
 	Package string
 	// Describe returns at least one instance, without ID and Worker. Several must be a relay's destinations.
@@ -63,8 +64,7 @@ type Heartbeat struct {
 	swept      time.Time
 	saved      []driver.Instance // by the last heartbeat that succeeded
 	clashes    map[string]string // by destination
-	denied     bool
-	hasSeenAll bool // it has compared its group with those of the other consumers
+	hasSeenAll bool              // it has compared its group with those of the other consumers
 	betweenDue time.Time
 }
 
@@ -77,14 +77,8 @@ func (r *Heartbeat) RunAndDrain(ctx, draining context.Context) {
 	r.clashes = map[string]string{}
 	for interval := firstInterval; ctx.Err() == nil; interval = min(2*interval, HeartbeatInterval) {
 		started := time.Now()
-		switch err := r.beat(ctx); {
-		case sqlstate.IsDenied(err):
-			interval = sqlstate.DeniedDelay
-			if !r.denied {
-				r.log(ctx, slog.LevelWarn, "this role lacks the grant on inbox_instances, so the dashboard and `ackafter stats` lack the state of this process", err)
-			}
-			r.denied = true
-		case err != nil && ctx.Err() == nil && !errors.Is(err, driver.ErrSchemaVersion):
+		if err := r.beat(ctx); err != nil && ctx.Err() == nil {
+			r.Access.Note(err)
 			r.log(ctx, slog.LevelDebug, "reporting the state of this process failed", err) // The caller reports an outage.
 		}
 		if r.Reported != nil {

@@ -20,11 +20,11 @@ type Report struct {
 	DeadBlocks bool `json:"dead_blocks,omitempty"`
 	// Leases: a running handler holds its key by a lease, not by a transaction.
 	Leases bool `json:"leases,omitempty"`
-	// Running is nil for a release before 0.7.0, and for an instance that does not look for held rows.
+	// Running is nil for an instance that does not look for held rows.
 	Running *Running `json:"running,omitempty"`
 	// Process is the result of process.ID.
 	Process string `json:"process,omitempty"`
-	// Partitions is nil for a release before 0.7.0, and for an instance that is not in a consumer group. A pointer
+	// Partitions is nil for an instance that is not in a consumer group. A pointer
 	// keeps Report comparable.
 	Partitions *[]Partitions `json:"partitions,omitempty"`
 }
@@ -46,7 +46,7 @@ func (r *Report) Encode() string {
 	return string(text)
 }
 
-// Decode reports false for an instance of a release before 0.6.0.
+// Decode reports false for a stored row without a report.
 func Decode(text string) (r Report, ok bool) {
 	err := json.Unmarshal([]byte(text), &r)
 	return r, err == nil

@@ -23,7 +23,7 @@ type correctionFinder struct {
 	pending []*listedKey
 	named   map[keyName]bool
 	found   KeyGroups
-	// err ends the search, but not the plan, which needs no grant on inbox_actions.
+	// err ends the search, but not the plan, whose notes then say so.
 	err error
 }
 

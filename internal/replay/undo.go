@@ -69,7 +69,6 @@ func (u *undoer) undo(ctx context.Context, keys []*listedKey) error {
 	sum.Steps += done.Steps
 	sum.Outbox += done.Outbox
 	sum.OpenCalls += done.OpenCalls
-	sum.OutboxDenied = sum.OutboxDenied || done.OutboxDenied
 	if err != nil || done.Keys == len(keys) {
 		return err
 	}

@@ -2,11 +2,9 @@ package replay
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
-	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/replay/file"
@@ -42,7 +40,6 @@ func (s keyStates) undoneKeys(ctx context.Context) ([]inboxadmin.UndoneKey, erro
 func (s keyStates) noteUndone(ctx context.Context, notes *display.Notes) int {
 	found, err := s.undoneKeys(ctx)
 	switch {
-	case errors.Is(err, inbox.ErrSchemaVersion): // No undo is stored.
 	case err != nil:
 		notes.Add("The plan could not look for undone keys that have not run again: " + err.Error())
 	case len(found) > 0:

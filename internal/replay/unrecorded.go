@@ -7,12 +7,10 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
 // markUnrecorded tells the keys that were undone without a stored action from the purged ones. Neither has a row or an
 // action. But a key within the window was purged only if the retention has been raised since, and the horizon then covers it.
-// The horizon also covers a message that came late, so it proves nothing to a role that cannot have stored its undo.
 func (s keyStates) markUnrecorded(ctx context.Context, all []keyStatus, windowStart time.Time) error {
 	isGoneEarly := func(k keyStatus) bool { return k.state == purged && k.HandledAt.After(windowStart) }
 	if !slices.ContainsFunc(all, isGoneEarly) {
@@ -22,9 +20,8 @@ func (s keyStates) markUnrecorded(ctx context.Context, all []keyStatus, windowSt
 	if err != nil {
 		return err
 	}
-	cannotRecord := sqlstate.IsDenied(s.admin.CheckActions(ctx))
 	for i, k := range all {
-		if isGoneEarly(k) && (cannotRecord || !k.isBehind(horizons)) {
+		if isGoneEarly(k) && !k.isBehind(horizons) {
 			all[i].state = unrecorded
 		}
 	}

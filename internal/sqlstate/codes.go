@@ -3,7 +3,6 @@ package sqlstate
 import (
 	"slices"
 	"strings"
-	"time"
 )
 
 // The SQLSTATEs that ackafter acts on, under PostgreSQL's names. Codes are preferred to texts, which may be in any language.
@@ -86,6 +85,3 @@ func IsUnusableFile(err error) bool { return hasResultCode(err, sqliteCannotOpen
 func IsUniqueViolation(err error) bool {
 	return Is(err, UniqueViolation) || hasResultCode(err, sqliteUnique, sqlitePrimaryKey)
 }
-
-// DeniedDelay is how long a poll of an optional table waits after IsDenied. Each try is an error in the server's log.
-const DeniedDelay = time.Minute

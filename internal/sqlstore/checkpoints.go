@@ -10,9 +10,6 @@ import (
 	"github.com/ackafter/ackafter/internal/primitives"
 )
 
-// CheckpointVersion is the migration that adds inbox_checkpoints and inbox_losses.
-const CheckpointVersion = 12
-
 const (
 	// The join returns the server even without a checkpoint.
 	selectCheckpoints = `select {server}, coalesce(c.name, ''), coalesce(c.position, 0), c.saved_at
@@ -31,10 +28,7 @@ on conflict (name) do update set `
 type checkpoints struct{ store *Store }
 
 func (c checkpoints) call(ctx context.Context, op string, fn func(ctx context.Context) error) error {
-	_, err := callSince(ctx, c.store, CheckpointVersion, op, "recovery from a failover", func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, fn(ctx)
-	})
-	return err
+	return c.store.db.Call(ctx, op, fn)
 }
 
 func readCheckpoints(state *driver.CheckpointState, names ...string) Statement {

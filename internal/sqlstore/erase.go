@@ -3,14 +3,11 @@ package sqlstore
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/migrations"
 )
 
 // What Erase changes, as conditions on rows i of inbox and s of inbox_steps. CountErasable has the same ones.
@@ -109,15 +106,10 @@ func (e *erasure) countBusy(n *int) Statement {
   + (select count(*) from @inbox as i where `+e.where.sql+` and `+inProgress+`)`, e.where.args...).Scan(n)
 }
 
-// countOutbox counts unpublished messages. A service without an outbox may lack its table or its privileges.
-func (e *erasure) countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter, done *driver.Erased) (n int, err error) {
+// countOutbox counts unpublished messages.
+func countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter) (n int, err error) {
 	where := outboxCondition(f)
 	err = run(ctx, statement(`select count(*) from @`+outboxTable(f)+` as o where `+where.sql, where.args...).Scan(&n))
-	denied := sqlstate.Is(err, sqlstate.InsufficientPrivilege)
-	done.OutboxDenied = done.OutboxDenied || denied
-	if denied || errors.Is(WrapNoOutbox(err), driver.ErrNoSchema) {
-		return 0, nil
-	}
 	return n, err
 }
 
@@ -129,17 +121,7 @@ func (e *erasure) outboxFilters() []*driver.OutboxFilter {
 	return []*driver.OutboxFilter{&scheduled, &due}
 }
 
-// countActions counts the actions of operators. readable is false without their table or the privilege to read it.
-func (e *erasure) countActions(ctx context.Context, run Runner, done *driver.Erased) (readable bool, err error) {
-	if err = requireVersion(ctx, run, migrations.OnCallVersion); err == nil {
-		err = run(ctx, e.count(`@inbox_actions`, e.actions, &done.Actions))
-	}
-	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
-	if done.ActionsDenied || errors.Is(err, driver.ErrSchemaVersion) {
-		return false, nil
-	}
-	return err == nil, err
-}
+func (e *erasure) countActions(n *int) Statement { return e.count(`@inbox_actions`, e.actions, n) }
 
 // countKeyed counts what e would erase in keyedTables.
 func (e *erasure) countKeyed(ctx context.Context, run Runner) (found driver.Erased, err error) {
@@ -187,13 +169,13 @@ func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.Erase
 		addKeyed(&found, counted)
 	}
 	for _, f := range e.outboxFilters() {
-		n, err := e.countOutbox(ctx, run, f, &found)
+		n, err := countOutbox(ctx, run, f)
 		found.Outbox += n
 		if err != nil {
 			return found, err
 		}
 	}
-	_, err = e.countActions(ctx, run, &found)
+	err = run(ctx, e.countActions(&found.Actions))
 	return found, err
 }
 
@@ -318,10 +300,10 @@ func (s *Store) eraseParked(ctx context.Context, e *erasure, done *driver.Erased
 	return err
 }
 
-// eraseOutbox deletes unpublished messages. A role that sees matching rows and cannot delete them gets an error.
+// eraseOutbox deletes unpublished messages.
 func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased) error {
 	for _, f := range e.outboxFilters() {
-		n, err := e.countOutbox(ctx, s.db.Read, f, done)
+		n, err := countOutbox(ctx, s.db.Read, f)
 		if n > 0 {
 			where := outboxCondition(f)
 			where.between("o.created_at", time.Time{}, e.Before)
@@ -340,8 +322,8 @@ func (s *Store) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erased
 // eraseActions erases the message data in the records of operators' actions. It also clears the running keys of all
 // instances; a live one reports its own again.
 func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erased) error {
-	readable, err := e.countActions(ctx, s.db.Read, done)
-	if !readable {
+	err := s.db.Read(ctx, e.countActions(&done.Actions))
+	if err != nil {
 		return err
 	}
 	change := `update @inbox_actions set error = '', original = null where `
@@ -354,10 +336,6 @@ func (s *Store) eraseActions(ctx context.Context, e *erasure, done *driver.Erase
 		}
 	}
 	_, err = s.update(ctx, `update @inbox_instances set running = '[]' where running <> '[]'`)
-	done.ActionsDenied = sqlstate.Is(err, sqlstate.InsufficientPrivilege)
-	if done.ActionsDenied {
-		return nil
-	}
 	return err
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// A hold, see package lanehold, is a lease without a token. So every release leaves the row alone until the hold ends, and
+// A hold, see package lanehold, is a lease without a token. So consumers leave the row alone until the hold ends, and
 // so does a second retry. Its next_attempt_at is holdMark, by which inbox_parked_due finds it. That is a stored format.
 const (
 	holdMark = `{time 1000000}`
@@ -21,7 +21,7 @@ const (
 	// NotRunning is true unless a process has leased parked row p.
 	NotRunning = `(` + NotLeased + ` or ` + HasHold + `)`
 
-	// IsDelayed is true of a parked row p that is due later although it has not run. Release 0.6.0 holds rows in that way.
+	// IsDelayed is true of a parked row p that is due later although it has not run. A replay inserts its rows in that way.
 	IsDelayed = `(p.state = 'retry' and p.attempts = 0 and p.reason <> 'postponed' and p.next_attempt_at > {now} and p.lease_until is null)`
 
 	// maxHeld limits the result of Held.

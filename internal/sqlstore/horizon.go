@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -166,9 +165,7 @@ func KeepHorizons(lost []driver.Horizon) []Statement {
 	if len(lost) == 0 {
 		return nil
 	}
-	// Processes of the first release cache horizons until a purge mark is added. This mark matches no row.
-	never := time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
-	return []Statement{raiseHorizons(lost), addMark(never, never)}
+	return []Statement{raiseHorizons(lost)}
 }
 
 // raiseHorizons returns the statement that creates or raises horizons. It sorts them into lock order.
@@ -190,7 +187,7 @@ on conflict (consumer, source) do update set updated_at = excluded.updated_at,
 		}))
 }
 
-// repairHorizons moves event times out of the future, where the first release could record them.
+// repairHorizons moves event times out of the future, where tables written by release 0.1.0 can have them.
 // The keys that it purged were handled at least one retention before it recorded them.
 func repairHorizons(ctx context.Context, read, write Runner) error {
 	repair := Change{Table: "inbox_horizons", As: "h", Where: `h.event_time > {now}`, Lock: "try-lock", Set: `event_time = {least h.updated_at, {start}}

@@ -10,8 +10,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/migrations"
 )
 
 const (
@@ -19,8 +17,6 @@ const (
 	// instanceRetention.
 	lostRetention     = time.Hour
 	instanceRetention = 30 * 24 * time.Hour
-
-	instanceFeature = "the state of instances"
 )
 
 // storedReport and storedRunning are the JSON in inbox_instances. Times are stored as milliseconds before the
@@ -34,7 +30,7 @@ type (
 		Lag       int64            `json:"lag"`
 		InFlight  int              `json:"in_flight,omitempty"`
 		Settings  []string         `json:"settings,omitempty"`
-		// NewState replaces State, which keeps a value that older releases know. That is a stored format.
+		// NewState is only read. It takes precedence over State in the rows of releases up to 0.8.0. That is a stored format.
 		NewState driver.WorkState   `json:"new_state,omitempty"`
 		Reason   string             `json:"reason,omitempty"`
 		Pause    driver.PauseReport `json:"pause,omitempty"`
@@ -49,11 +45,6 @@ type (
 		Error string `json:"error,omitempty"`
 	}
 )
-
-// olderStates has the nearest state that release 0.3.0 accepts from an instance. It ignores any other.
-var olderStates = map[driver.WorkState]driver.WorkState{
-	driver.Paused: driver.Idle, driver.Failing: driver.Stuck, driver.Disconnected: driver.Stuck, driver.Down: driver.Stuck,
-}
 
 func ageOf(t time.Time) int64 {
 	if t.IsZero() {
@@ -86,10 +77,6 @@ func saveInstance(i *driver.Instance) Statement {
 		Endpoints: i.Endpoints, Group: i.Group, State: i.State, StateAge: ageOf(i.Since), Lag: i.Lag, InFlight: i.InFlight,
 		Settings: i.Settings, Reason: i.Reason, Pause: i.Pause, Intake: i.Intake,
 	}
-	if older, isNew := olderStates[i.State]; isNew {
-		report.NewState = i.State
-		report.State = older
-	}
 	return statement(`insert into @inbox_instances (consumer, destination, id, worker, report, running, stopped, started_at, beat_at)
 values ($1, $2, $3, $4, $5, $6, $7, {now}, {now})
 on conflict (consumer, destination, id) do update
@@ -99,7 +86,7 @@ set report = excluded.report, running = excluded.running, stopped = excluded.sto
 
 // SaveInstances implements [driver.InstanceRecorder].
 func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, sweep bool) error {
-	_, err := callSince(ctx, s, migrations.OnCallVersion, "save a heartbeat", instanceFeature, func(ctx context.Context) (none struct{}, err error) {
+	return s.db.Call(ctx, "save a heartbeat", func(ctx context.Context) error {
 		var writes []Statement
 		for n := range instances {
 			i := &instances[n]
@@ -110,15 +97,11 @@ func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, 
 			}
 			writes = append(writes, saveInstance(i))
 		}
-		if err = s.write(ctx, writes...); err == nil && sweep {
-			err = s.write(ctx, PurgeActions)
-			if sqlstate.Is(err, sqlstate.InsufficientPrivilege) {
-				err = nil // The next action of an operator deletes them.
-			}
+		if err := s.write(ctx, writes...); err != nil || !sweep {
+			return err
 		}
-		return none, err
+		return s.write(ctx, PurgeActions)
 	})
-	return err
 }
 
 // PurgeActions deletes the expired actions of operators.
@@ -130,7 +113,7 @@ func (s *Store) Instances(ctx context.Context, consumer string) ([]driver.Instan
 		driver.Instance
 		report, running string
 	}
-	return callSince(ctx, s, migrations.OnCallVersion, "read the instances", instanceFeature, func(ctx context.Context) (all []driver.Instance, err error) {
+	return call(ctx, s, "read the instances", func(ctx context.Context) (all []driver.Instance, err error) {
 		rows, err := Query(ctx, s.db.Read, statement(`select consumer, destination, id, worker, report, running, stopped = 1,
   stopped = 0 and beat_at > {now} - {interval $2}, started_at, beat_at
 from @inbox_instances where $1 = '' or consumer = $1`, consumer, driver.InstanceTimeout.Microseconds()), func(r *row) []any {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -109,7 +108,7 @@ where ($1 = '' or consumer = $1) and found_at >= {now} - {interval $2} order by 
 	return all, nil
 }
 
-// dropRead removes the ranges from Unread that their checkpoints have passed. A role that may not read those keeps all.
+// dropRead removes the ranges from Unread that their checkpoints have passed.
 func (c checkpoints) dropRead(ctx context.Context, run Runner, reports []driver.Loss) error {
 	var names []string
 	for _, l := range reports {
@@ -122,7 +121,7 @@ func (c checkpoints) dropRead(ctx context.Context, run Runner, reports []driver.
 	}
 	var state driver.CheckpointState
 	err := c.call(ctx, "read checkpoints", func(ctx context.Context) error { return run(ctx, readCheckpoints(&state, names...)) })
-	if err != nil && !sqlstate.IsDenied(err) {
+	if err != nil {
 		return err
 	}
 	for i := range reports {

@@ -4,14 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/sqlstate"
-	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
 )
 
 // The steps of an unfinished run are the only record of its external calls, and they are deleted with its key. So the
@@ -23,20 +20,12 @@ import (
 //   - a merge of two consumers, in which the other one has finished the key.
 //
 // An undo leaves no notice: the operator has chosen to run the key again, with the same correlation ids.
-//
-// If notices cannot be stored, the steps are deleted all the same, because their retention is a promise about personal data.
-
-// NoticeVersion is the migration that adds inbox_notices.
-const NoticeVersion = 13
 
 // IsUnsettled is true if step s of an unfinished run is an external call that may have had an effect. A complete undo settles
 // every call but an open one, which has no compensation. For NOT EXISTS, PostgreSQL might read all steps into a hash table.
 const IsUnsettled = `s.kind in ('call', 'once') and s.status <> 'failed'
   and (s.kind = 'call' and s.status = 'started' or 'done' <> coalesce((select u.status from @inbox_steps as u
     where u.tenant = s.tenant and u.consumer = s.consumer and u.message_key = s.message_key and u.step = '(failed)'), ''))`
-
-// ErrNoticesDenied means that the role may not insert into inbox_notices, or that the table was dropped.
-var ErrNoticesDenied = errors.New("this role may not insert into inbox_notices")
 
 // notice is a row of inbox_notices, without its id.
 type notice struct {
@@ -52,12 +41,6 @@ func (d *Dialect) NoticesOf(ctx context.Context, run Runner, steps Statement) ([
 		return []any{&n.consumer, &n.step, &n.correlationID, (*column.Time)(&n.startedAt)}
 	})
 	if err != nil || len(notices) == 0 {
-		return nil, err
-	}
-	switch err := d.CheckNotices(ctx, run); {
-	case errors.Is(err, ErrNoticesDenied), errors.Is(err, driver.ErrSchemaVersion):
-		return nil, nil
-	case err != nil:
 		return nil, err
 	}
 	var writes []Statement
@@ -109,26 +92,4 @@ func (d *Dialect) EndReplaced(ctx context.Context, run Runner, k Key, replaced *
 
 func deleteSteps(k Key) Statement {
 	return statement(`delete from @inbox_steps as i where `+IsKey, k.Args()...)
-}
-
-// CheckNotices returns nil if notices can be stored. The error wraps driver.ErrSchemaVersion or ErrNoticesDenied if they
-// cannot. It does not abort a transaction in these cases.
-func (d *Dialect) CheckNotices(ctx context.Context, run Runner) error {
-	if err := RequireMigration(ctx, run, NoticeVersion, "a notice of an unfinished call"); err != nil || d.Embedded {
-		return err
-	}
-	if !d.isPostgres() { // On MySQL, a rejected statement leaves its transaction open. The catalog would not show the grants of roles.
-		err := run(ctx, statement(`explain insert into @inbox_notices (id, consumer, step, correlation_id, started_at) values ('', '', '', '', 0)`))
-		if sqlstate.IsDenied(err) || sqlstate.Is(err, sqlstate.UndefinedTable) {
-			return ErrNoticesDenied
-		}
-		return err
-	}
-	const mayInsert = `from pg_class as c, (values ('insert')) as t (needs)
-where c.oid = to_regclass($1::text) and has_table_privilege(c.oid, t.needs) and not ` + pgsql.PolicyRestricts
-	allowed, err := exists(ctx, run, mayInsert, d.prefix+"inbox_notices")
-	if err == nil && !allowed {
-		return ErrNoticesDenied
-	}
-	return err
 }

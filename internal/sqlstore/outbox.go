@@ -3,9 +3,6 @@ package sqlstore
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,9 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
-	"github.com/ackafter/ackafter/migrations"
 )
 
 // insertChunk is how many rows the larger of the two INSERT statements has. Two texts keep the
@@ -113,51 +108,6 @@ func asSession(ctx context.Context, d *Dialect, run Runner, into string, stateme
 	return run(ctx, statements...)
 }
 
-// WrapNoOutbox adds driver.ErrNoSchema and the remedy to an error about a missing outbox table.
-func WrapNoOutbox(err error) error {
-	// SQLite has no code for a missing table, and does not translate its messages.
-	switch {
-	case err == nil, !sqlstate.Is(err, sqlstate.UndefinedTable) && !noSQLiteOutbox.MatchString(err.Error()):
-		return err
-	case strings.Contains(err.Error(), "inbox_scheduled"):
-		return &noOutboxError{err, "a scheduled message", migrations.FlowVersion}
-	}
-	return &noOutboxError{err, "the outbox", migrations.OutboxVersion}
-}
-
-var noSQLiteOutbox = regexp.MustCompile(`no such table: inbox_(outbox|scheduled)`)
-
-type noOutboxError struct {
-	cause   error
-	feature string
-	version int
-}
-
-func (e *noOutboxError) Error() string {
-	return fmt.Sprintf("%s needs version %d of the tables; run `ackafter migrate up` (%v)", e.feature, e.version, e.cause)
-}
-
-func (*noOutboxError) Unwrap() error { return driver.ErrNoSchema }
-
-// callOutbox is call for a statement on the outbox tables.
-func callOutbox[T any](ctx context.Context, s *Store, op string, fn func(ctx context.Context) (T, error)) (T, error) {
-	return call(ctx, s, op, func(ctx context.Context) (T, error) {
-		result, err := fn(ctx)
-		return result, WrapNoOutbox(err)
-	})
-}
-
-// CheckOutbox implements [driver.OutboxQueue].
-func (s *Store) CheckOutbox(ctx context.Context) error {
-	return s.db.Call(ctx, "check the outbox", func(ctx context.Context) error {
-		err := requireVersion(ctx, s.db.Read, migrations.OutboxVersion)
-		if v, ok := errors.AsType[*driver.SchemaVersionError](err); ok && v.Have < v.Need {
-			return fmt.Errorf("the outbox needs migration %d: %w", v.Need, err)
-		}
-		return err
-	})
-}
-
 // The statistics of a queue table are usually wrong, and a plan made for an empty table may meet a
 // million rows. So the relay's statements leave the planner little choice.
 const (
@@ -200,7 +150,7 @@ func outboxDest(r *driver.OutboxRecord) []any {
 
 // PollOutbox implements [driver.OutboxQueue]. It does not look up whether the lane of a row is held.
 func (s *Store) PollOutbox(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error) {
-	return callOutbox(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
+	return call(ctx, s, "poll the outbox", func(ctx context.Context) ([]string, error) {
 		return s.destinationsWhere(ctx, pacer, destinations, hasWork)
 	})
 }
@@ -234,7 +184,7 @@ func hasWork(destination string) string {
 
 // ScanOutbox implements [driver.OutboxQueue].
 func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int, pacer *retry.PollPacer) ([]driver.OutboxEntry, error) {
-	return callOutbox(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
+	return call(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
 		release := Change{Table: "inbox_outbox", As: "r", Hint: `{indexed-by inbox_outbox_due}`, Set: `retry_at = null`,
 			Where: `{found-by from @inbox_outbox as f where ` + isReleased + ` order by retry_at} {filter ` + isReleased + `}`}.With(destination, limit)
 		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
@@ -277,7 +227,7 @@ func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows 
 			buckets = append(buckets, int64(row.Bucket()))
 		}
 	}
-	return callOutbox(ctx, s, "lease outbox rows", func(ctx context.Context) (b driver.OutboxBatch, err error) {
+	return call(ctx, s, "lease outbox rows", func(ctx context.Context) (b driver.OutboxBatch, err error) {
 		err = s.write(ctx, statement(`{read-by-index}`),
 			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()).named(LeaseBuckets),
 				&b.Buckets, func(bucket *int) []any { return []any{bucket} }),
@@ -308,5 +258,5 @@ set attempts = o.attempts + 1, error = $6, retry_at = {now} + {interval $7} wher
 	}
 	statements = append(statements, statement(`update @inbox_outbox_leases set token = 0, lease_until = {-infinity}
 where destination = $1 and token = $2`, lease.Destination, lease.Token))
-	return s.db.Call(ctx, "settle outbox rows", func(ctx context.Context) error { return WrapNoOutbox(s.write(ctx, statements...)) })
+	return s.db.Call(ctx, "settle outbox rows", func(ctx context.Context) error { return s.write(ctx, statements...) })
 }

@@ -9,7 +9,7 @@ import (
 
 // CountOutbox implements [driver.OutboxQueue].
 func (s *Store) CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error) {
-	return callOutbox(ctx, s, "count the outbox", func(ctx context.Context) ([]driver.OutboxBacklog, error) {
+	return call(ctx, s, "count the outbox", func(ctx context.Context) ([]driver.OutboxBacklog, error) {
 		return Query(ctx, s.db.Read, statement(`select destination, count(*), count(*) filter (where attempts > 0), min(created_at)
 from @inbox_outbox group by destination order by destination`), func(b *driver.OutboxBacklog) []any {
 			return []any{&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest)}
@@ -51,7 +51,7 @@ func outboxTable(f *driver.OutboxFilter) string {
 
 // ListOutbox implements [driver.OutboxAdmin].
 func (s *Store) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
-	return callOutbox(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
+	return call(ctx, s, "list the outbox", func(ctx context.Context) ([]driver.OutboxRecord, error) {
 		return ReadOutbox(ctx, s.db.Read, &f, limit, false)
 	})
 }
@@ -92,7 +92,7 @@ func (s *Store) DiscardOutbox(ctx context.Context, f driver.OutboxFilter, limit 
 
 func (s *Store) applyToOutbox(ctx context.Context, op string, x *OutboxAction) (int, error) {
 	change, args := x.change()
-	return callOutbox(ctx, s, op, func(ctx context.Context) (int, error) { return s.count(ctx, change.With(args...)) })
+	return call(ctx, s, op, func(ctx context.Context) (int, error) { return s.count(ctx, change.With(args...)) })
 }
 
 // OutboxAction is an operator's retry or discard of outbox rows. Scheduled rows cannot be retried.
@@ -124,7 +124,7 @@ func (x *OutboxAction) change() (Change, []any) {
 func (x *OutboxAction) Count(ctx context.Context, run Runner) (n int, err error) {
 	where := x.condition()
 	err = run(ctx, statement(`select count(*) from @`+outboxTable(&x.Filter)+` as o where `+where.sql, where.args...).Scan(&n))
-	return min(n, x.Limit), WrapNoOutbox(err)
+	return min(n, x.Limit), WrapNoSchema(err)
 }
 
 // Apply changes the rows, and passes each to changed with its Key, Destination, Attempts and Error.
@@ -135,7 +135,7 @@ func (x *OutboxAction) Apply(ctx context.Context, run Runner, changed func(*driv
 	if x.Filter.Scheduled {
 		change.Returning = ofKey + `, destination, 0, cast('' as text)`
 	}
-	return WrapNoOutbox(run(ctx, change.With(args...).Each(func(rows Rows) error {
+	return WrapNoSchema(run(ctx, change.With(args...).Each(func(rows Rows) error {
 		var r driver.OutboxRecord
 		err := rows.Scan(&r.Tenant, &r.Consumer, &r.MessageKey, &r.Destination, &r.Attempts, &r.Error)
 		changed(&r)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/migrations"
 )
 
 const (
@@ -26,18 +25,13 @@ func withoutExpiry(p driver.Pause) driver.Pause {
 	return p
 }
 
-// callFlow is callSince for the tables of pauses and scheduled messages.
-func callFlow[T any](ctx context.Context, s *Store, op, feature string, fn func(ctx context.Context) (T, error)) (T, error) {
-	return callSince(ctx, s, migrations.FlowVersion, op, feature, fn)
-}
-
 // Pauses implements [driver.Pauser].
 func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, error) {
 	where := pauseLasts
 	if !ofWorkers {
 		where += ` and worker = ''`
 	}
-	return callFlow(ctx, s, "read pauses", "a stored pause", func(ctx context.Context) ([]driver.Pause, error) {
+	return call(ctx, s, "read pauses", func(ctx context.Context) ([]driver.Pause, error) {
 		all, err := Query(ctx, s.db.Read, statement(`select `+pauseColumns+` from @inbox_pauses where `+where+` order by consumer, destination, worker`), pauseDest)
 		for i := range all {
 			all[i] = withoutExpiry(all[i])
@@ -48,7 +42,7 @@ func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, err
 
 // SavePause implements [driver.Pauser].
 func (s *Store) SavePause(ctx context.Context, p driver.Pause, length time.Duration) (driver.Pause, error) {
-	return callFlow(ctx, s, "save a pause", "a stored pause", func(ctx context.Context) (saved driver.Pause, err error) {
+	return call(ctx, s, "save a pause", func(ctx context.Context) (saved driver.Pause, err error) {
 		err = s.write(ctx,
 			statement(`delete from @inbox_pauses where not `+pauseLasts),
 			statement(`insert into @inbox_pauses (`+pauseColumns+`) values ($1, $2, $3, $4, $5, {now}, {now} + {interval $6})
@@ -60,7 +54,7 @@ returning `+pauseColumns, Text(p.Worker), p.Consumer, p.Destination, string(p.Re
 
 // EndPause implements [driver.Pauser].
 func (s *Store) EndPause(ctx context.Context, p driver.Pause) (bool, error) {
-	return callFlow(ctx, s, "end a pause", "a stored pause", func(ctx context.Context) (bool, error) {
+	return call(ctx, s, "end a pause", func(ctx context.Context) (bool, error) {
 		n, err := s.update(ctx, `delete from @inbox_pauses where worker = $1 and consumer = $2 and destination = $3 and `+pauseLasts,
 			Text(p.Worker), p.Consumer, p.Destination)
 		return n > 0, err

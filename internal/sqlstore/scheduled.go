@@ -50,7 +50,7 @@ where tenant = $1 and message_id = $2 {replan}`, tenant, messageID).Count(&n))
 
 // PollScheduled implements [driver.ScheduleQueue].
 func (s *Store) PollScheduled(ctx context.Context, destinations []string, pacer *retry.PollPacer) ([]string, error) {
-	return callFlow(ctx, s, "poll scheduled messages", "a scheduled message", func(ctx context.Context) ([]string, error) {
+	return call(ctx, s, "poll scheduled messages", func(ctx context.Context) ([]string, error) {
 		return s.destinationsWhere(ctx, pacer, destinations, func(destination string) string {
 			return `(select o.id ` + dueScheduled + destination + ` order by o.due_at, o.id limit 1) is not null`
 		})
@@ -60,7 +60,7 @@ func (s *Store) PollScheduled(ctx context.Context, destinations []string, pacer 
 // MoveScheduled implements [driver.ScheduleQueue]. The rows pass through this process, because the order of the
 // ids that INSERT ... SELECT assigns on Citus is not defined.
 func (s *Store) MoveScheduled(ctx context.Context, destination string, limit int) ([]driver.OutboxRecord, error) {
-	return callFlow(ctx, s, "move scheduled messages", "a scheduled message", func(ctx context.Context) (moved []driver.OutboxRecord, err error) {
+	return call(ctx, s, "move scheduled messages", func(ctx context.Context) (moved []driver.OutboxRecord, err error) {
 		err = Retry(ctx, func() error {
 			return s.db.Transact(ctx, func(run Runner) (err error) {
 				ids, err := lockDue(ctx, run, destination, limit)
@@ -140,7 +140,7 @@ where l.lane not in (select h.lane from @inbox_outbox as h {indexed-by inbox_out
 
 // ScanLanes implements [driver.ScheduleQueue].
 func (s *Store) ScanLanes(ctx context.Context, destination string, lanes []int64, limit int) ([]driver.OutboxEntry, error) {
-	return callOutbox(ctx, s, "scan lanes of the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
+	return call(ctx, s, "scan lanes of the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
 		return Query(ctx, s.db.Read, statement(scanLanes, destination, IDList(lanes), limit),
 			func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
 	})

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -55,8 +57,19 @@ func IsContextError(err error) bool {
 
 // WrapNoSchema adds driver.ErrNoSchema to an error about a missing table or schema.
 func WrapNoSchema(err error) error {
-	if sqlstate.Is(err, sqlstate.UndefinedTable, sqlstate.UndefinedSchema) {
+	if err == nil || errors.Is(err, driver.ErrNoSchema) {
+		return err
+	}
+	if sqlstate.Is(err, sqlstate.UndefinedTable, sqlstate.UndefinedSchema) || lacksSQLiteTable(err) {
 		return fmt.Errorf("%w: %w", driver.ErrNoSchema, err)
 	}
 	return err
+}
+
+var noSuchTable = regexp.MustCompile(`no such table: (\w+)`)
+
+// lacksSQLiteTable reads the text, because SQLite has no code for a missing table. It does not translate its messages.
+func lacksSQLiteTable(err error) bool {
+	match := noSuchTable.FindStringSubmatch(err.Error())
+	return match != nil && tables.Named(match[1]).Name != ""
 }

@@ -2,7 +2,6 @@ package sqlstore
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -99,14 +98,11 @@ func isInaccessible(err error) bool {
 
 // isMissingTable is for PostgreSQL only.
 func isMissingTable(err error) bool {
-	if explained, ok := errors.AsType[*noOutboxError](err); ok {
-		err = explained.cause
-	}
 	return err != nil && sqlstate.Of(err) == sqlstate.UndefinedTable
 }
 
-// roleIsRevoked reads the one table that every role may read. That tells a revoked role from a missing grant or table of an
-// optional feature.
+// roleIsRevoked reads the one table that every role may read. That tells a revoked role from a single missing grant or
+// table.
 func roleIsRevoked(ctx context.Context, read Runner) bool {
 	ctx, cancel := context.WithTimeout(ctx, roleCheckTimeout)
 	defer cancel()

@@ -31,7 +31,7 @@ func OfLive(reports []driver.Instance, pause *driver.Pause) (status driver.WorkS
 		case !i.Live:
 		case pause == nil:
 			status = Worse(status, Of(i))
-		case obeys(i, pause):
+		case i.Pause == driver.PauseObeyed || i.Reason == ByOperator:
 			paused = New(driver.Paused, pause.Since, ByOperator, nil)
 		default:
 			status = Worse(status, Of(i))
@@ -43,15 +43,6 @@ func OfLive(reports []driver.Instance, pause *driver.Pause) (status driver.WorkS
 	}
 	slices.Sort(notPaused)
 	return status, slices.Compact(notPaused)
-}
-
-func obeys(i *driver.Instance, pause *driver.Pause) bool {
-	if i.Pause != "" {
-		return i.Pause == driver.PauseObeyed || i.Reason == ByOperator
-	}
-	// Release 0.3.0 follows pauses, but does not say so.
-	stillWorks := i.State == driver.Working && i.Beat.Sub(pause.Since) > ObeyWithin
-	return !stillWorks
 }
 
 // OfEnded returns the status of a name without a live instance: that of the last one. lastBeat is its last

@@ -121,11 +121,8 @@ func Lost(lastBeat time.Time) driver.WorkStatus {
 }
 
 // PauseReport returns driver.Instance.Pause.
-func PauseReport(paused, unreadable bool) driver.PauseReport {
-	switch {
-	case unreadable:
-		return driver.PauseUnreadable
-	case paused:
+func PauseReport(paused bool) driver.PauseReport {
+	if paused {
 		return driver.PauseObeyed
 	}
 	return driver.PauseUnseen

@@ -94,17 +94,6 @@ func (c *Checkpoints) Offsets() []checkpoint.Offset {
 	return c.inflight.offsets(c.Group)
 }
 
-// Enable implements checkpoint.Source.
-func (c *Checkpoints) Enable(on bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if on {
-		c.setMode(enabled)
-	} else {
-		c.setMode(disabled)
-	}
-}
-
 // Detach implements checkpoint.Source.
 func (c *Checkpoints) Detach() {
 	c.mu.Lock()

@@ -5,7 +5,6 @@ package job
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
@@ -38,6 +37,15 @@ type Env struct {
 	Log  *slog.Logger
 	DB   Database
 	Gate *pause.Gate
+	// OnFailure gets the errors of the job's calls, to notice a revoked privilege. It may be nil.
+	OnFailure func(error)
+}
+
+// Failed calls OnFailure if err is not nil.
+func (e Env) Failed(err error) {
+	if err != nil && e.OnFailure != nil {
+		e.OnFailure(err)
+	}
 }
 
 // WaitForDatabase waits for the end of a pause for the database. It returns false if ctx is canceled.
@@ -58,13 +66,6 @@ func Responds(ctx context.Context, db Database) bool {
 		return true
 	}
 	return ctx.Err() == nil && db.Classify(err) != driver.ClassUnavailable
-}
-
-// IsSetupError reports whether err needs a migration or a change of configuration, so that
-// retrying cannot help.
-func IsSetupError(err error) bool {
-	var definition *driver.KeyDefinitionError
-	return errors.Is(err, driver.ErrNoSchema) || errors.Is(err, driver.ErrSchemaVersion) || errors.As(err, &definition)
 }
 
 // Wake tells a job's goroutine that there is work. Make it with NewWake.
@@ -89,6 +90,7 @@ type FailureLog struct {
 //
 //nolint:sloglint // The messages are constants of the callers.
 func (l *FailureLog) Note(ctx context.Context, env Env, err error) {
+	env.Failed(err)
 	switch {
 	case err == nil && l.failing:
 		l.failing = false

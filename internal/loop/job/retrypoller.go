@@ -116,7 +116,7 @@ func NewRetryPoller(cfg RetryPollerConfig) *RetryPoller {
 	}
 }
 
-// Run polls until ctx is canceled and then returns nil. It returns early with a IsSetupError.
+// Run polls until ctx is canceled and then returns nil. It returns early with a setup error.
 func (p *RetryPoller) Run(ctx context.Context) error {
 	for p.waitAtGate(ctx) && p.waitForWork(ctx) {
 		p.findStale(ctx)
@@ -230,10 +230,11 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
 		Pacer: &p.pacer, Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
 	})
-	if IsSetupError(err) {
+	if driver.IsSetupError(err) {
 		return err
 	}
 	if err != nil {
+		p.cfg.Failed(err)
 		p.failed(ctx, err, callCtx.Err() != nil)
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/process"
 )
 
-// fleet has the reports of the instances that may be running a handler. That of a release before 0.6.0 is zero.
+// fleet has the reports of the instances that may be running a handler.
 type fleet []intake.Report
 
 func readFleet(ctx context.Context, store driver.LaneHolds, consumer string, now time.Time) (fleet, error) {
@@ -20,10 +20,10 @@ func readFleet(ctx context.Context, store driver.LaneHolds, consumer string, now
 func runningFleet(instances []driver.Instance, now time.Time) (f fleet) {
 	for n := range instances {
 		i := &instances[n]
-		report, _ := intake.Decode(i.Intake)
+		report, isValid := intake.Decode(i.Intake)
 		// A frozen process, or one that is cut off, keeps its transactions until they time out.
 		hasTimedOut := now.Sub(i.Beat) > driver.InstanceTimeout+report.Longest
-		if !i.Stopped && !hasTimedOut && !process.HasEnded(report.Process) {
+		if isValid && !i.Stopped && !hasTimedOut && !process.HasEnded(report.Process) {
 			f = append(f, report)
 		}
 	}
@@ -51,26 +51,19 @@ func (f fleet) longest() (d time.Duration) {
 	return d
 }
 
-// Plan says how to retry a consumer's dead letters that have a lane.
-type Plan struct {
-	// Hold is the length of their hold; zero if they get none.
-	Hold time.Duration
-	// Unprotected: they get no hold although they may need one, because no instance reports how long its handlers can run.
-	Unprotected bool
-}
-
-// PlanRetry returns the errors of Store.Instances. singleWriter is that of driver.Database.
+// PlanRetry returns the length of the hold for a consumer's dead letters that have a lane; zero if they need none.
+// singleWriter is that of driver.Database.
 //
 // It plans a hold even if no instance runs, because one may start a handler before the retry commits. The first release after
 // the commit then finds either that instance, or none, and in that case ends the hold at once.
-func PlanRetry(ctx context.Context, store driver.LaneHolds, consumer string, singleWriter bool) (Plan, error) {
+func PlanRetry(ctx context.Context, store driver.LaneHolds, consumer string, singleWriter bool) (time.Duration, error) {
 	now, err := store.Now(ctx)
 	if err != nil {
-		return Plan{}, err
+		return 0, err
 	}
 	instances, err := store.Instances(ctx, consumer)
 	if err != nil {
-		return Plan{}, err
+		return 0, err
 	}
 	f := runningFleet(instances, now)
 	if len(f) == 0 {
@@ -80,8 +73,8 @@ func PlanRetry(ctx context.Context, store driver.LaneHolds, consumer string, sin
 		runsBesideRetry := !singleWriter || f[i].Leases
 		keepsLanesOpen := !f[i].Unordered && !f[i].DeadBlocks
 		if runsBesideRetry && keepsLanesOpen {
-			return Plan{Hold: f.longest(), Unprotected: f.longest() == 0}, nil
+			return f.longest(), nil
 		}
 	}
-	return Plan{}, nil
+	return 0, nil
 }

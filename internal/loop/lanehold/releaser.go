@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
@@ -31,8 +30,6 @@ type Round struct {
 	New, Gone bool
 	// Instances is how many instances may be running a handler.
 	Instances int
-	// AwaitsOlder reports that a row waits for an instance of an older release, which will never release it.
-	AwaitsOlder bool
 }
 
 // Release releases the rows whose lanes are free now. It does not wait for any.
@@ -64,13 +61,11 @@ func (r *Releaser) Release(ctx context.Context) (Round, error) {
 	round.Instances = len(f)
 	var free []driver.HeldRow
 	for _, row := range rows {
-		awaited := r.awaited(row, f)
-		if awaited == nil {
+		if r.isAwaited(row, f) {
+			round.Held = append(round.Held, row)
+		} else {
 			free = append(free, row)
-			continue
 		}
-		round.Held = append(round.Held, row)
-		round.AwaitsOlder = round.AwaitsOlder || awaited.Running == nil
 	}
 	if len(free) == 0 {
 		return round, nil
@@ -114,15 +109,15 @@ func (r *Releaser) silent(f fleet, now time.Time) (silent fleet) {
 	return silent
 }
 
-// awaited returns an instance that may run the row's lane since before the row was visible, or nil.
-func (r *Releaser) awaited(row driver.HeldRow, f fleet) *intake.Report {
+// isAwaited reports whether an instance may run the row's lane since before the row was visible.
+func (r *Releaser) isAwaited(row driver.HeldRow, f fleet) bool {
 	seen := r.seen[row]
 	for i := range f {
 		byReport := f[i].Running.Since(row.Lane)
 		byServer := r.server.since(f[i].Leases)
 		if byReport.Before(seen) && byServer.Before(seen) {
-			return &f[i]
+			return true
 		}
 	}
-	return nil
+	return false
 }

@@ -30,7 +30,9 @@ type Config struct {
 	OnDatabase func(cause error, length time.Duration)
 	// HandlersRun reports whether a handler of the consumer runs now.
 	HandlersRun func() bool
-	// Store is nil if the consumer's store keeps no pauses. Classify is that store's.
+	// OnFailure gets the errors of Store, to notice a revoked privilege.
+	OnFailure func(error)
+	// Store keeps the pauses. Classify is that store's.
 	Store    driver.Pauser
 	Classify func(error) driver.Class
 	// Breaker and Rate are CircuitBreaker and RateLimit of inbox.Config.

@@ -2,7 +2,6 @@ package pause
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -30,13 +29,13 @@ const (
 // storeSync is the state of the exchange with the store.
 type storeSync struct {
 	watchers   atomic.Int32
-	refused    atomic.Bool
 	failed     chan struct{}             // wakes Watch
 	readAt     atomic.Pointer[time.Time] // of the last response; nil before the first
 	unanswered atomic.Bool               // the last read got no response
 	gaveUp     atomic.Bool               // see ReadIfOutdated
 	// lock guards the other fields. A context can end the wait for it.
 	lock     chan struct{}
+	warned   bool // that reads fail
 	known    bool // the database has responded to a read
 	nextRead time.Time
 	resumed  time.Time // the Since of the last request to resume
@@ -55,7 +54,7 @@ func (g *Gate) Watch(ctx context.Context) {
 // isOutdated reports whether an operator may have paused the consumer while this process could not read the pauses.
 func (s *storeSync) isOutdated() bool {
 	readAt := s.readAt.Load()
-	if readAt == nil || s.refused.Load() || s.gaveUp.Load() {
+	if readAt == nil || s.gaveUp.Load() {
 		return false
 	}
 	missesReads := s.unanswered.Load() || s.watchers.Load() > 0 // Without Watch, each request has called Refresh.
@@ -78,14 +77,11 @@ func (g *Gate) ReadIfOutdated(ctx context.Context) {
 	}
 }
 
-// Unreadable reports whether the database rejects reads of the stored pauses.
-func (g *Gate) Unreadable() bool { return g.store.refused.Load() }
-
 // syncSoon lets the breakers of several processes learn of each other before the first retries have used many attempts.
 func (g *Gate) syncSoon() { primitives.Notify(g.store.failed) }
 
-// Refresh reads the stored pause, unless that is recent or Watch runs. It returns an error only if the pause
-// has never been read. Otherwise the last known state stays.
+// Refresh reads the stored pause, unless that is recent or Watch runs. It returns an error if the pause has never
+// been read, or if its table or the privilege is missing. Otherwise the last known state stays.
 func (g *Gate) Refresh(ctx context.Context) error {
 	if g.store.watchers.Load() > 0 {
 		return nil
@@ -104,7 +100,7 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if s.known && time.Now().Before(s.nextRead) && (!evenIfRecent || s.refused.Load()) {
+	if s.known && time.Now().Before(s.nextRead) && !evenIfRecent {
 		return nil
 	}
 	if !s.known {
@@ -114,35 +110,38 @@ func (g *Gate) sync(ctx context.Context, timeout time.Duration, evenIfRecent boo
 	defer cancel()
 	mayReplaceOpenBreaker := !s.known && g.cfg.Breaker
 	all, err := g.cfg.Store.Pauses(ctx, mayReplaceOpenBreaker || g.hasFailures())
-	interval := syncInterval
-	switch {
-	case err == nil:
-		s.refused.Store(false)
-		g.setOperator(all)
-		g.obeyResume(all)
-		g.followBreakers(all)
-		g.report(ctx)
-	case errors.Is(err, driver.ErrSchemaVersion): // The tables are older than pauses.
-		g.setOperator(nil)
-	case ctx.Err() == nil && g.cfg.Classify(err) == driver.ClassMessage:
-		if !s.refused.Swap(true) {
-			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
-		}
-		if sqlstate.IsDenied(err) {
-			interval = sqlstate.DeniedDelay
-		}
-	case !s.known:
-		return err
-	default:
-		s.unanswered.Store(true)
-		s.nextRead = time.Now().Add(interval)
-		return nil
+	if err != nil {
+		return g.readFailed(ctx, err)
 	}
+	s.warned = false
+	g.setOperator(all)
+	g.obeyResume(all)
+	g.followBreakers(all)
+	g.report(ctx)
 	s.readAt.Store(new(time.Now()))
 	s.unanswered.Store(false)
 	s.gaveUp.Store(false)
 	s.known = true
-	s.nextRead = time.Now().Add(interval)
+	s.nextRead = time.Now().Add(syncInterval)
+	return nil
+}
+
+// readFailed returns the result of sync after a failed read. The caller holds the lock of g.store.
+func (g *Gate) readFailed(ctx context.Context, err error) error {
+	s := &g.store
+	g.cfg.OnFailure(err)
+	if !s.known {
+		return err
+	}
+	s.unanswered.Store(true)
+	if isOutage := ctx.Err() != nil || g.cfg.Classify(err) != driver.ClassMessage; !isOutage && !s.warned {
+		s.warned = true
+		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: reading the stored pauses failed: `ackafter pause` and `resume` do not reach this process", slog.Any("error", err))
+	}
+	if sqlstate.IsDenied(err) || driver.IsSetupError(err) {
+		return err
+	}
+	s.nextRead = time.Now().Add(syncInterval)
 	return nil
 }
 
@@ -188,6 +187,7 @@ func (g *Gate) report(ctx context.Context) {
 		_, err = g.cfg.Store.EndPause(ctx, own)
 	}
 	if err != nil {
+		g.cfg.OnFailure(err)
 		g.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: reporting the pause of this process failed", slog.Any("error", err))
 	}
 }

@@ -175,7 +175,7 @@ func findPending(ctx context.Context, c Conn, target layout) (map[string]layout,
 		case have.managed && have.identity:
 			return nil, fmt.Errorf("table %s was distributed with its identity column, so Citus cannot move it: "+
 				"publish its messages, run the down files from migration %d back to %d, and then `ackafter migrate up`",
-				table, migrations.Version, migrations.OutboxVersion)
+				table, migrations.Version, tables.Named("inbox_outbox").Version)
 		case have.managed && (!have.byTenant() || have.collation != target.collation):
 			return nil, fmt.Errorf("table %s is distributed in another way or with another collation: call undistribute_table('%[1]s') first", table)
 		default:

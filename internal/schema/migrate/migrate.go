@@ -103,7 +103,7 @@ func (d Database) Up(ctx context.Context) (from int, err error) {
 	if err != nil {
 		return from, err
 	}
-	return from, have.Require(migrations.MinVersion)
+	return from, have.Require()
 }
 
 // advance runs the file after version from, and returns the new version. Without tables, it runs all files:
@@ -124,12 +124,11 @@ func (d Database) advance(ctx context.Context, c Conn, from int) (to int, err er
 	return to, d.record(ctx, c, to)
 }
 
-// Ensure is Up for the start of a service. If the role may not run a migration, it is enough that this
-// release can use the tables as they are.
+// Ensure is Up for the start of a service. If the role may not run a migration, the error also says which version the tables need.
 func (d Database) Ensure(ctx context.Context) error {
 	from, err := d.Up(ctx)
-	if from >= migrations.MinVersion && sqlstate.IsDenied(err) {
-		return nil
+	if from > 0 && from < migrations.Version && sqlstate.IsDenied(err) {
+		return fmt.Errorf("%w, as their owner: %w", TableVersion{Applied: from}.Require(), err)
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -105,7 +106,7 @@ func (d Postgres) up(ctx context.Context, c Conn, version int, run func() error)
 	if err == nil {
 		err = run()
 	}
-	if err == nil && version == migrations.FlowVersion {
+	if err == nil && version == tables.Named("inbox_scheduled").Version {
 		err = distributeLikeInbox(ctx, c, "inbox_scheduled")
 	}
 	return err

@@ -32,16 +32,14 @@ func VersionQuery(table string) string {
 	return "select version, (select applied from " + table + ") from (select version, version as applied from " + table + ") fallback"
 }
 
-// Require returns an *inbox.SchemaVersionError if migration need has not run,
-// or if a breaking migration of a newer release has. The stores pass
-// migrations.MinVersion; a feature with a newer table passes the number of the
-// migration that creates it.
-func (s TableVersion) Require(need int) error {
+// Require returns an *inbox.SchemaVersionError if a migration of this release has not run,
+// or if a breaking migration of a newer release has.
+func (s TableVersion) Require() error {
 	switch {
 	case s.Breaking > migrations.Version:
 		return &driver.SchemaVersionError{Have: s.Breaking, Need: migrations.Version}
-	case s.Applied < need:
-		return &driver.SchemaVersionError{Have: s.Applied, Need: need}
+	case s.Applied < migrations.Version:
+		return &driver.SchemaVersionError{Have: s.Applied, Need: migrations.Version}
 	}
 	return nil
 }

@@ -32,12 +32,10 @@ type Keeper interface {
 
 // Source is the source's side. Its methods do not block, and may be called concurrently.
 //
-// While checkpoints are enabled, each new partition is suspended: it delivers nothing until Partition.Saved.
+// While it is attached, each new partition is suspended: it delivers nothing until Partition.Saved.
 type Source interface {
 	// Offsets returns the current state of the partitions.
 	Offsets() []Offset
-	// Enable turns checkpoints on or off. They are on after Keeper.Attach. Turning them on again suspends all partitions.
-	Enable(on bool)
 	// Detach follows the end of the Run.
 	Detach()
 }

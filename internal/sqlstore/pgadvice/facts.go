@@ -147,9 +147,7 @@ func advise(ctx context.Context, s Session, store Store, r driver.AdviceRequest,
 	if found := aboutProduct(f.Product); len(found) > 0 {
 		return found, nil // Its settings do not mean what PostgreSQL's do.
 	}
-	if err := f.dropUnused(ctx, s, &store); err != nil {
-		return nil, err
-	}
+	f.dropUnused()
 	found, err := advisePostgres(ctx, s, f, &store, r, pooler)
 	if err == nil && f.Citus != "" {
 		var cluster []driver.Finding

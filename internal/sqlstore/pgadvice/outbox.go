@@ -40,8 +40,7 @@ func Unpublished(ctx context.Context, s Scanner, expand func(string) string, has
 		},
 		{
 			"inbox_scheduled", scheduledRows, "Scheduled outbox messages have been due for more than a minute.",
-			"Make sure that a process calls Outbox.Run with a publisher for the destination. It needs a release that knows version 9 of the tables, " +
-				"and the grant on inbox_scheduled.",
+			"Make sure that a process calls Outbox.Run with a publisher for the destination.",
 		},
 	} {
 		var has bool

@@ -21,7 +21,7 @@ import (
 var tableList = func() string {
 	var rows []string
 	for _, t := range tables.All {
-		rows = append(rows, fmt.Sprintf(`{"name":%q,"needs":%q}`, t.Name, t.Privileges))
+		rows = append(rows, fmt.Sprintf(`{"name":%q,"needs":%q}`, t.Name, t.For(tables.Service|tables.Outbox)))
 	}
 	return "[" + strings.Join(rows, ",") + "]"
 }()

@@ -2,7 +2,6 @@ package pgadvice
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -43,7 +42,7 @@ const tablesHere = `with here as materialized (
 var listedTables = func() string {
 	var rows []string
 	for _, t := range tables.All {
-		rows = append(rows, fmt.Sprintf("('%s', '%s', '%s')", t.Name, t.Privileges, t.Key))
+		rows = append(rows, fmt.Sprintf("('%s', '%s', '%s')", t.Name, t.For(tables.Service|tables.Outbox), t.Key))
 	}
 	return "(values " + strings.Join(rows, ",\n    ") + ") as t(name, needs, keys)"
 }()
@@ -67,24 +66,12 @@ var tablesFacts = `(select json_agg(json_build_object('name', t.name, 'schema', 
   left join pg_namespace n on n.oid = c.relnamespace
   left join pg_stat_all_tables u on u.relid = c.oid)`
 
-// selectApplied returns 0 before migration 8, which adds the column.
-const selectApplied = `select coalesce(max((to_jsonb(s) ->> 'applied')::integer), 0) from @inbox_schema as s`
-
-// dropUnused removes the optional tables that do not concern the role: those on which it has no privilege, and those
-// whose migration has not run. A table of such a name is the user's own, or that of another schema's inbox.
-func (f *facts) dropUnused(ctx context.Context, s Scanner, store *Store) error {
-	var applied int
-	if f.readable("inbox_schema") {
-		if err := s.Scan(ctx, store.Expand(selectApplied), nil, &applied); err != nil {
-			return err
-		}
-	}
+// dropUnused removes the outbox's tables if the role has no privilege on them, because they then do not concern it.
+func (f *facts) dropUnused() {
 	f.Tables = slices.DeleteFunc(f.Tables, func(t tableFacts) bool {
 		listed := tables.Named(t.Name)
-		isUnused := listed.Version > applied || t.Lacks == listed.Privileges
-		return listed.Optional() && isUnused
+		return listed.Readers == tables.Relay && t.Lacks == listed.For(tables.Outbox).String()
 	})
-	return nil
 }
 
 func (f *facts) readable(table string) bool {
@@ -102,7 +89,7 @@ func aboutTables(f *facts, store *Store) Findings {
 	for i := range f.Tables {
 		if t := &f.Tables[i]; t.Schema != "" { // Store.Check reports a missing table.
 			schemas[t.Schema] = true
-			l = slices.Concat(l, aboutAccess(t), aboutStorage(t, store))
+			l = slices.Concat(l, aboutRowSecurity(t), aboutStorage(t, store))
 		}
 	}
 	l.Add(len(schemas) > 1, driver.SeverityError, "tables_apart", "search_path", f.SearchPath,
@@ -115,23 +102,12 @@ func aboutTables(f *facts, store *Store) Findings {
 	return l
 }
 
-// aboutAccess reports what keeps the role from a table's rows.
-func aboutAccess(t *tableFacts) Findings {
-	var l Findings
-	listed := tables.Named(t.Name)
-	name := t.Schema + "." + t.Name
-	grant := "grant " + t.Lacks + " on " + name + " to the service's role."
-	l.Add(!t.Usable && !listed.Optional(), driver.SeverityError, "privileges", name, "lacks usage of the schema",
-		"The role cannot use the table.", "grant usage on schema "+t.Schema+" to the service's role.")
-	l.Add(t.Lacks != "" && !listed.Optional(), driver.SeverityError, "privileges", name, "lacks "+t.Lacks,
-		"The role lacks privileges that a consumer needs.", grant)
-	// Only information, because a role may need only a part of a feature, such as adding outbox messages.
-	l.Add(t.Lacks != "" && listed.Optional(), driver.SeverityInfo, "feature_grant", name, "lacks "+t.Lacks,
-		"The role has only some of the privileges for "+listed.Feature+".", "If this role needs all of that feature, "+grant)
-	if t.Hides {
-		l = append(l, health.RowSecurityFinding(name))
+// aboutRowSecurity reports a policy that keeps the role from a table's rows. Store.CheckAccess finds missing privileges.
+func aboutRowSecurity(t *tableFacts) Findings {
+	if !t.Hides {
+		return nil
 	}
-	return l
+	return Findings{health.RowSecurityFinding(t.Schema + "." + t.Name)}
 }
 
 // aboutStorage reports a table's definition and its dead rows.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 )
 
 // Store answers the background jobs of a consumer or a relay as an empty database does. It keeps only checkpoints,
@@ -23,7 +24,7 @@ type Store[Tx any] struct {
 type unimplemented[Tx any] = driver.Store[Tx]
 
 func (*Store[Tx]) Check(context.Context) error                         { return nil }
-func (*Store[Tx]) CheckOutbox(context.Context) error                   { return nil }
+func (*Store[Tx]) CheckAccess(context.Context, tables.Use) error       { return nil }
 func (*Store[Tx]) Register(context.Context, driver.Registration) error { return nil }
 func (*Store[Tx]) Classify(error) driver.Class                         { return driver.ClassMessage }
 func (*Store[Tx]) PoolSize() int                                       { return 0 }
@@ -147,10 +148,6 @@ func (c *checkpoints) Save(_ context.Context, _ string, allow func(driver.Checkp
 func (*checkpoints) Sweep(context.Context) error                                  { return nil }
 func (*checkpoints) Losses(context.Context, string) ([]driver.Loss, error)        { return nil, nil }
 func (*checkpoints) PrimaryLosses(context.Context, string) ([]driver.Loss, error) { return nil, nil }
-
-func (*checkpoints) Grants(context.Context) (driver.CheckpointGrants, error) {
-	return driver.CheckpointGrants{SaveCheckpoints: true, ReadLosses: true}, nil
-}
 
 func (*checkpoints) LaggingSequences(context.Context) ([]driver.LaggingSequence, error) {
 	return nil, nil

@@ -47,7 +47,7 @@ union select t.table_name from information_schema.columns as t where t.table_sch
 // mustBeInnoDB is true of the tables that are written in the transactions of handlers and relays.
 func mustBeInnoDB(t tables.Table) bool {
 	isOutbox := t.Readers == tables.Relay
-	return isOutbox || !t.Optional() && t.Readers == tables.Consumer
+	return isOutbox || t.Readers == tables.Consumer && t.For(tables.Recover) == 0
 }
 
 // names joins the rows of a query.
@@ -103,10 +103,7 @@ func (d *mysql) Advise(ctx context.Context, db *sql.DB, conn *sql.Conn, r driver
 	found.Add(names != "", driver.SeverityWarning, "non_transactional", "tables", names,
 		"A rollback does not undo writes to these tables, so a handler's writes to them can happen twice.", "Convert those that handlers write to: alter table ... engine = InnoDB.")
 	more, err := d.aboutRows(ctx, conn, r)
-	if sqlstate.Is(err, sqlstate.UndefinedTable) { // Check reports that.
-		err = nil
-	} else if sqlstate.IsDenied(err) {
-		more.Add(true, driver.SeverityError, "privileges", "grants", err, "The user cannot read all tables of the inbox.", "Grant it select, insert, update and delete on them.")
+	if sqlstate.Is(err, sqlstate.UndefinedTable, sqlstate.InsufficientPrivilege) { // Store.CheckAccess reports that.
 		err = nil
 	}
 	return append(found, more...), err

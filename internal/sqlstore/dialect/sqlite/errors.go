@@ -7,6 +7,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
 )
 
@@ -47,7 +48,7 @@ func (sqlite) Explain(ctx context.Context, q dialect.Querier, err error) error {
 		if asked {
 			return nil
 		}
-		return err
+		return sqlstore.WrapNoSchema(err)
 	case asked:
 		return driver.ErrNoSchema
 	}
