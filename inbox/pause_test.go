@@ -92,12 +92,13 @@ func TestPausesCannotBeRead(t *testing.T) {
 		fault.Store(&errDown)
 		f.publish("a")
 		f.run(1, write, inbox.Config{})
-		for _, err := range []error{errDown, nil, errDown, errSQL} {
+		for _, err := range []error{errDown, nil, errDown, errSQL, &inbox.SchemaVersionError{Have: 8, Need: 9}} {
 			fault.Store(&err)
 			<-time.After(time.Minute)
 			f.wantEffects()
 		}
-		fault.Store(new(error(&inbox.SchemaVersionError{Have: 8, Need: 9})))
+		fault.Store(new(error))
+		_, _ = f.pauses.EndPause(t.Context(), byOperator)
 		<-time.After(5 * time.Second)
 		f.wantEffects("a")
 	})

@@ -256,21 +256,13 @@ func TestFailing(t *testing.T) {
 
 func TestReportedPausesAndEnds(t *testing.T) {
 	t.Parallel()
-	for report, state := range map[driver.PauseReport]driver.WorkState{driver.PauseObeyed: driver.Paused, driver.PauseUnreadable: driver.Idle} {
-		watching(t, string(report), func(w *watched) {
-			w.store.fault = func(op string, _ []string) error {
-				if op == "pauses" && report == driver.PauseUnreadable {
-					return errors.New("permission denied")
-				}
-				return nil
-			}
-			w.runOnQueue()
-			_, _ = w.pauses.SavePause(w.t.Context(), byOperator, 0)
-			if last := w.wantAfter(time.Minute, state); last.Pause != report {
-				w.t.Errorf("%+v", last)
-			}
-		})
-	}
+	watching(t, "obeyed", func(w *watched) {
+		w.runOnQueue()
+		_, _ = w.pauses.SavePause(w.t.Context(), byOperator, 0)
+		if last := w.wantAfter(time.Minute, driver.Paused); last.Pause != driver.PauseObeyed {
+			w.t.Errorf("%+v", last)
+		}
+	})
 	watching(t, "an error is no clean stop", func(w *watched) {
 		w.runOn(broker.NewFedSource(func(context.Context, *broker.Feed) error {
 			<-time.After(10 * time.Second)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -15,9 +16,11 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/migrations"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -30,7 +33,7 @@ func (r *idRig[Tx]) answer() string {
 // forgetIdentity leaves inbox_schema as in a dump without rows, to which somebody has added the version.
 func (r *idRig[Tx]) forgetIdentity() {
 	noError(r.t, r.exec("delete from inbox_schema"))
-	noError(r.t, r.exec("insert into inbox_schema (version, applied) values (7, 11)"))
+	noError(r.t, r.exec(fmt.Sprintf("insert into inbox_schema (version, applied) values (13, %d)", migrations.Version)))
 }
 
 func TestIDsOfTwoSites(t *testing.T) {
@@ -121,7 +124,7 @@ func TestIDsAreRandomIfNoIdentityCanBeStored(t *testing.T) {
 	asUser := mysqltest.AsUser(t, dsn)
 	user := mysqltest.Parse(t, asUser).User
 	noError(t, r.exec("revoke update on * from "+user))
-	for _, table := range []string{"inbox", "inbox_parked", "inbox_consumers", "inbox_horizons"} {
+	for _, table := range tables.Names(func(t tables.Table) bool { return t.For(tables.Service)&tables.Update != 0 }) {
 		noError(t, r.exec("grant update on "+table+" to "+user))
 	}
 	var err error

@@ -3,16 +3,12 @@ package outbox_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -132,31 +128,4 @@ func TestTheTimingOfAPause(t *testing.T) {
 		store.failing.Store(false)
 		want("resumed", true)
 	})
-}
-
-// Without migration 9 a relay sends no statement on its tables, and without their grants one each.
-func TestARelayWithoutMigration9(t *testing.T) {
-	t.Parallel()
-	for name, most := range map[string]int{"no tables": 0, "no grants": 1} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			db, log, role := postgres(t), &statementLog{}, fmt.Sprintf("relay_%x", rand.Uint64())
-			owner := pgxRig(t, db, nil)
-			owner.exec(fmt.Sprintf(`create role %[1]s; grant usage on schema "%[2]s" to %[1]s;
-grant all on inbox_schema, inbox_outbox, inbox_outbox_leases to %[1]s`, role, db.Schema))
-			defer owner.exec("drop owned by " + role + "; drop role " + role)
-			if most == 0 {
-				owner.exec(backToVersion8)
-			}
-			r := pgxRig(t, db, func(c *pgxpool.Config) { c.ConnConfig.Tracer, c.ConnConfig.RuntimeParams["role"] = log, role })
-			b, p := r.newBox(nil), &topic{}
-			defer b.start(p)()
-			eventually(t, "some polls", func() bool { return log.count("order by o.retry_at limit 1) is not null") > 5 })
-			b.add(order("A", "1"))
-			p.want(t, "1")
-			if pauses, due := log.count("inbox_pauses"), log.count("inbox_scheduled"); pauses > most || due > most || !b.Health().Ready() {
-				t.Errorf("%d statements on inbox_pauses and %d on inbox_scheduled; health %+v", pauses, due, b.Health())
-			}
-		})
-	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -205,22 +204,3 @@ func second[T any](_ T, err error) error { return err }
 
 const backToVersion8 = `drop table inbox_notices; drop table inbox_losses; drop table inbox_checkpoints; alter table inbox_schema drop column outbox_identity;
 drop table inbox_actions; drop table inbox_instances; drop table inbox_scheduled; drop table inbox_pauses; update inbox_schema set version = 7, applied = 8`
-
-func TestVersion8TablesLackOnlyScheduling(t *testing.T) {
-	t.Parallel()
-	onEveryStore(t, func(t *testing.T, r *rig) {
-		r.exec(backToVersion8)
-		b, p := r.newBox(nil), &topic{}
-		tx := b.begin()
-		if _, err := tx.schedule(t.Context(), time.Now(), order("A", "")); !errors.Is(err, inbox.ErrNoSchema) || !strings.Contains(fmt.Sprint(err), "version 9") {
-			t.Errorf("Schedule: %v", err)
-		}
-		noError(t, tx.rollback())
-		b.start(p)
-		b.add(order("A", "1"))
-		p.want(t, "1")
-		if h := b.Health(); !h.Ready() || r.overdue() != nil {
-			t.Errorf("health %+v", h)
-		}
-	})
-}

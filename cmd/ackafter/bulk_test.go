@@ -16,16 +16,16 @@ import (
 // Batches go by ascending id, no faster than the rate.
 func TestRetryAtARate(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(120, nil)...)
+	term, spy := onSpy(t, parkedRows(120, nil)...)
 	term.run("dead", "retry", "--all", "--rate", "50/s", "--dry-run").expect(t, exitOK, "would be retried: 120 messages, in 2s")
-	if len(fake.calls) > 0 {
+	if len(spy.calls) > 0 {
 		t.Fatal("a dry run changed something")
 	}
 	o := term.run("dead", "retry", "--all", "--rate", "50/s")
 	o.expect(t, exitOK, "retried 120 messages\n")
 	o.lacks(t, "skipped", "of about")
 	var ids []int64
-	for _, call := range fake.calls {
+	for _, call := range spy.calls {
 		if len(call) > 5 {
 			t.Errorf("a batch of %d", len(call))
 		}
@@ -43,7 +43,7 @@ func TestRetryAtARate(t *testing.T) {
 // A long one says how far it came.
 func TestRetryProgress(t *testing.T) {
 	t.Parallel()
-	term, _ := onFake(t, parkedRows(120, nil)...)
+	term, _ := onSpy(t, parkedRows(120, nil)...)
 	o := term.run("dead", "retry", "--all", "--rate", "10/s")
 	o.expect(t, exitOK, "retried 120 messages\n", "retried 51 of about 120, up to id 51\n", "retried 101 of about 120, up to id 101\n")
 	o = term.run("dead", "retry", "--tenant", "nobody")
@@ -52,13 +52,13 @@ func TestRetryProgress(t *testing.T) {
 
 func TestRetryLimit(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(1300, nil)...)
+	term, spy := onSpy(t, parkedRows(1300, nil)...)
 	term.run("dead", "retry", "--all", "--limit", "700").expect(t, exitOK, "retried 700 messages")
-	if got := [2]int{fake.state(driver.ParkedRetry), fake.state(driver.ParkedDead)}; got != [2]int{700, 600} {
+	if got := [2]int{spy.state(driver.ParkedRetry), spy.state(driver.ParkedDead)}; got != [2]int{700, 600} {
 		t.Errorf("retried and left: %v", got)
 	}
 	term.run("dead", "retry", "--all", "--after", "1000").expect(t, exitOK, "retried 300 messages")
-	if n := slices.Max(fake.pages); n > cli.PageSize {
+	if n := slices.Max(spy.pages); n > cli.PageSize {
 		t.Errorf("a page of %d rows", n)
 	}
 }
@@ -66,7 +66,7 @@ func TestRetryLimit(t *testing.T) {
 // Conflicts and unknown effects are left to a person, who names them.
 func TestRetryPassesOver(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(8, func(r *driver.ParkedRecord) {
+	term, spy := onSpy(t, parkedRows(8, func(r *driver.ParkedRecord) {
 		switch r.ID {
 		case 1:
 			r.Reason = inbox.ReasonConflict
@@ -77,7 +77,7 @@ func TestRetryPassesOver(t *testing.T) {
 		case 4:
 			r.State = driver.ParkedDiscarded
 		case 5:
-			r.LeasedUntil = pinned.Add(time.Second)
+			r.LeasedUntil = time.Now().Add(time.Hour)
 		case 6:
 			r.ParkedAt = pinned // Not before the command began.
 		}
@@ -88,14 +88,14 @@ func TestRetryPassesOver(t *testing.T) {
 			"skipped 1: in work at the moment, or changed since")
 		o.lacks(t, "waiting", "discarded")
 	}
-	if n := fake.state(driver.ParkedRetry); n != 2 {
+	if n := spy.state(driver.ParkedRetry); n != 2 {
 		t.Errorf("retried %d", n)
 	}
 	term.run("dead", "retry", "--reason", "conflict").expect(t, exitOK, "retried 1 message\n")
 	term.run("dead", "retry", "4", "3", "2", "2", "99").expect(t, exitOK, "retried 1 message\n", "skipped 1: in state waiting",
 		"skipped 1: in state discarded", "skipped 1: not there")
 	term.run("dead", "retry", "99").expect(t, exitNotFound, "nothing to retry")
-	if last := fake.calls[len(fake.calls)-1]; !slices.Equal(last, []int64{2}) {
+	if last := spy.calls[len(spy.calls)-1]; !slices.Equal(last, []int64{2}) {
 		t.Errorf("the last batch was %v", last)
 	}
 }
@@ -103,10 +103,10 @@ func TestRetryPassesOver(t *testing.T) {
 // A signal lets the batch end that is under way, and the output says how to go on.
 func TestRetryInterrupted(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(1300, nil)...)
+	term, spy := onSpy(t, parkedRows(1300, nil)...)
 	ctx, cancel := context.WithCancel(t.Context())
 	term.ctx = ctx
-	fake.before = func(ctx context.Context, call int) error {
+	spy.before = func(ctx context.Context, call int) error {
 		if call == 2 {
 			cancel()
 		}
@@ -114,7 +114,7 @@ func TestRetryInterrupted(t *testing.T) {
 	}
 	o := term.run("dead", "retry", "--all")
 	o.expect(t, exitFailure, "retried 1,000 messages\n", "interrupted", "stopped after 1,000 messages", "rerun with --after 1000")
-	if n := fake.state(driver.ParkedRetry); n != 1000 {
+	if n := spy.state(driver.ParkedRetry); n != 1000 {
 		t.Errorf("retried %d", n)
 	}
 	term.ctx = nil
@@ -124,10 +124,10 @@ func TestRetryInterrupted(t *testing.T) {
 // The wait for the rate ends, too.
 func TestRetryInterruptedInAWait(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(3, nil)...)
+	term, spy := onSpy(t, parkedRows(3, nil)...)
 	ctx, cancel := context.WithCancel(t.Context())
 	term.ctx, term.clock = ctx, nil
-	fake.before = func(context.Context, int) error {
+	spy.before = func(context.Context, int) error {
 		cancel()
 		return nil
 	}
@@ -137,15 +137,15 @@ func TestRetryInterruptedInAWait(t *testing.T) {
 
 func TestRetryFails(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(1300, nil)...)
-	fake.before = func(_ context.Context, call int) error {
+	term, spy := onSpy(t, parkedRows(1300, nil)...)
+	spy.before = func(_ context.Context, call int) error {
 		if call == 2 {
 			return errors.New("connection reset")
 		}
 		return nil
 	}
 	o := term.run("dead", "retry", "--all", "--json")
-	o.expect(t, exitFailure, "ids 501 to 1000: connection reset", "stopped after 500 messages", "rerun with --after 500")
+	o.expect(t, exitFailure, "ids 501 to 1000: inboxsql: write: connection reset", "stopped after 500 messages", "rerun with --after 500")
 	var shown struct {
 		Action  string
 		Count   int
@@ -155,48 +155,47 @@ func TestRetryFails(t *testing.T) {
 	if err := json.Unmarshal([]byte(o.stdout), &shown); err != nil || !shown.Stopped || shown.Count != 500 || shown.Last != 500 || shown.Action != "retried" {
 		t.Errorf("%+v, %v", shown, err)
 	}
-	fake.before = func(ctx context.Context, _ int) error {
+	spy.before = func(ctx context.Context, _ int) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
 	term.run("dead", "retry", "7", "--timeout", "5ms").expect(t, exitFailure, "timed out after 5ms")
-	fake.before = func(context.Context, int) error { return errors.New("connection reset") }
+	spy.before = func(context.Context, int) error { return errors.New("connection reset") }
 	term.run("dead", "retry", "--all", "--limit", "1").expect(t, exitFailure, "connection reset", "retried 0 messages")
-	fake.before = nil
+	spy.before = nil
 	term.run("dead", "retry", "--all").expect(t, exitOK, "retried 800 messages")
 }
 
 // --timeout is for each call: a long command outlives it.
 func TestEveryCallHasADeadline(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(600, nil)...)
+	term, spy := onSpy(t, parkedRows(600, nil)...)
 	term.must("dead", "export", "--bodies", "--limit", "2")
 	term.must("dead", "retry", "--all")
-	for i, d := range fake.deadlines {
-		if d.IsZero() || i > 0 && !d.After(fake.deadlines[i-1]) {
-			t.Fatalf("deadlines %v", fake.deadlines)
+	for i, d := range spy.deadlines {
+		if d.IsZero() || i > 0 && !d.After(spy.deadlines[i-1]) {
+			t.Fatalf("deadlines %v", spy.deadlines)
 		}
 	}
-	if len(fake.deadlines) < 6 {
-		t.Errorf("only %d calls", len(fake.deadlines))
+	if len(spy.deadlines) < 6 {
+		t.Errorf("only %d calls", len(spy.deadlines))
 	}
 }
 
 func TestDiscardNeedsANote(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(3, func(r *driver.ParkedRecord) {
+	term, spy := onSpy(t, parkedRows(3, func(r *driver.ParkedRecord) {
 		if r.ID == 3 {
 			r.State = driver.ParkedDiscarded
 		}
 	})...)
 	term.run("dead", "discard", "--consumer", "billing", "--dry-run").expect(t, exitOK, "would be discarded: 2 messages")
 	term.run("dead", "discard", "2", "3", "--note", " jo: garbage ").expect(t, exitOK, "discarded 1 message\n", "skipped 1: discarded already")
-	if fake.note != "jo: garbage" {
-		t.Errorf("note %q", fake.note)
-	}
+	term.wantRows(1, "note = 'jo: garbage' and parked_id = 2", "inbox_actions")
+	term.wantRows(1, "error like '%jo: garbage' and id = 2", "inbox_parked")
 	term.run("dead", "discard", "--failure", "f1", "--note", "jo: garbage", "--yes").expect(t, exitOK, "discarded 1 message\n")
 	term.run("dead", "discard", "2", "--note", "jo: garbage").expect(t, exitNotFound, "nothing to discard")
-	if n := fake.state(driver.ParkedDiscarded); n != 3 {
+	if n := spy.state(driver.ParkedDiscarded); n != 3 {
 		t.Errorf("discarded %d", n)
 	}
 }

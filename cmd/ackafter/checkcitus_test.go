@@ -81,7 +81,7 @@ func TestCitusCheckWorkers(t *testing.T) {
 	t.Parallel()
 	admin := onDistributed(t)
 	app, role := admin.asNewRole()
-	admin.grantAsDocumented(role)
+	admin.grant(role, "--operator")
 	app.wantFindings()
 
 	alter := func(how string) {

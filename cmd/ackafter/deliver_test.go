@@ -167,8 +167,6 @@ func TestDeliverRefusesBeforeItStores(t *testing.T) {
 	stop := l.start(l.queue.Source(), inbox.Config{})
 	l.tryDelivery(l.file(l.event("a", "paid", 0), &broker.Message{Body: []byte("{}")})).expect(t, exitFailure, "line 2", "which this message lacks")
 	l.tryDelivery(l.file(&broker.Message{ID: "a\x00", Body: []byte("{}")})).expect(t, exitFailure, "its key could change")
-	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "old", Worker: "old"}}, false))
-	l.tryDelivery(file).expect(t, exitFailure, "before 0.6.0")
 	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "old", State: driver.Lagging, Intake: "{}"}}, false))
 	l.tryDelivery("kafka:orders").expect(t, exitFailure, "could overtake")
 	l.exec("delete from inbox_instances where id = 'old'")
@@ -295,7 +293,7 @@ func oldBesideLive(l *ledger, way string) {
 	}
 }
 
-// For an instance of release 0.6.0, the wait for open transactions is in vain if they belong to something else. It ends after the consumer's timeout, and is not repeated.
+// For an instance that does not report, the wait for open transactions is in vain if they belong to something else. It ends after the consumer's timeout, and is not repeated.
 func TestDeliverBesideUnrelatedTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.FullOnly(t)

@@ -101,20 +101,6 @@ func TestDeliverWaitsForRunningPipeline(t *testing.T) {
 	})
 }
 
-// Only the server's list of transactions shows the handlers of release 0.6.0.
-func TestDeliverToOlderReleaseWithoutProcessPrivilege(t *testing.T) {
-	t.Parallel()
-	testenv.Slow(t)
-	l := newLedger(onMySQLWithoutProcess(t))
-	l.start(l.queue.Source(), inbox.Config{})
-	l.addSilentInstance(intake.Report{Source: intake.Source{Lanes: intake.NoLanes}})
-	file := l.file(l.event("a", "paid", 0))
-	l.tryDelivery(file).expect(t, exitFailure, "0.6.0", "PROCESS", "--lanes none")
-	l.wantRows(0, "true", "inbox_parked")
-	l.deliver(file, "--lanes", "none")
-	l.wantExact(1)
-}
-
 // The command takes the framing from the consumer's report.
 func TestDeliverFramedRecords(t *testing.T) {
 	t.Parallel()

@@ -51,13 +51,10 @@ and colocationid = (select colocationid from pg_dist_partition where logicalreli
 	}
 }
 
-// grantAsDocumented runs the grants of docs/deploying.md.
-func (term *terminal) grantAsDocumented(role string) {
+// grant runs the statements that "migrate grants" prints.
+func (term *terminal) grant(role string, flags ...string) {
 	term.t.Helper()
-	document, err := os.ReadFile(deployingPath)
-	noError(term.t, err)
-	grants := docGrants.FindAllString(string(document), -1)
-	term.ddl(strings.ReplaceAll(strings.Join(grants, ""), " to app;", " to "+role+";"))
+	term.ddl(term.must(append([]string{"migrate", "grants", role}, flags...)...))
 }
 
 func (term *terminal) pgxStore() (*inboxpgx.Store, func(func(pgx.Tx) error) error) {
@@ -77,7 +74,7 @@ func ownedInbox(t *testing.T, fixture string) (owner, app *terminal) {
 	admin.ddl(`grant create on schema "` + admin.schema + `" to ` + ownerName)
 	owner.loadFixture(fixture)
 	owner.must("migrate", "up")
-	owner.grantAsDocumented(appName)
+	owner.grant(appName, "--operator")
 	owner.createDistributed("shops", "text")
 	return owner, app
 }
@@ -146,7 +143,7 @@ func TestCitusMigrateDistributedTables(t *testing.T) {
 	t.Parallel()
 	term := onDistributed(t)
 	term.ddl(downFile(t, "0014_baseline") + downFile(t, "0013_notices") + downFile(t, "0012_checkpoints") + downFile(t, "0011_identity") + downFile(t, "0010_oncall") + downFile(t, "0009_flow"))
-	term.wantFindings("info checkpoints_missing ")
+	term.run("check").expect(t, exitFailure, "tables_version")
 	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 14")
 	term.wantColocated("shops")
 	term.wantFindings()

@@ -105,14 +105,14 @@ func TestDocumentedSettings(t *testing.T) {
 	documented := submatches("`([a-z_.]+)`", submatches(`(?m)^\|([^|]+)`, section)...)
 
 	var changed []string
-	for _, folder := range []string{"inboxpgx", "inboxsql", "internal/pgsql", "internal/sqlstore", "internal/dialect/postgres"} {
-		files, err := filepath.Glob("../../inbox/" + folder + "/*.go")
+	for _, folder := range []string{"inbox/inboxpgx", "inbox/inboxsql", "internal/sqlstore/pgsql", "internal/sqlstore", "internal/sqlstore/dialect/postgres"} {
+		files, err := filepath.Glob("../../" + folder + "/*.go")
 		noError(t, err)
 		for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 			source, err := os.ReadFile(file)
 			noError(t, err)
 			changed = append(changed, submatches(`(?:set_config\('|set local )([a-z_.]+)`, string(source))...)
-			if folder == "internal/pgsql" { // It also makes statements from lists of names.
+			if folder == "internal/sqlstore/pgsql" { // It also makes statements from lists of names.
 				changed = append(changed, submatches(`"([a-z_]+)"`, submatches(`\[\]string\{(.*)\}`, string(source))...)...)
 			}
 		}

@@ -25,7 +25,7 @@ import (
 
 // The SQL that the manual shows outside Go code. Each has a test below.
 var (
-	docGrants = regexp.MustCompile(`(?m)^    grant [^;]+ to app;`)
+	docGrants = regexp.MustCompile(`(?m)^    grant [^;]+ to "app";`)
 
 	docMySQLGrants = regexp.MustCompile(`(?m)^    grant [^;]+ to 'app'@'%';`)
 	docMySQLKill   = regexp.MustCompile(`(?s)    select concat\('kill .*?;\n`)
@@ -86,12 +86,22 @@ func TestDocumentedGrants(t *testing.T) {
 	owner := onPostgres(t)
 	owner.must("migrate", "up")
 	term, role := owner.asNewRole()
-	owner.exec(strings.ReplaceAll(documentedSQL(t, docGrants), " to app;", " to "+role+";"))
+	owner.grant(role, "--operator")
+
+	// The manual's example of an error.
+	example := strings.NewReplacer(`"public"`, `"`+owner.schema+`"`, `"app"`, `"`+role+`"`, "    ", "").Replace(documentedSQL(t, docGrants))
+	owner.exec("revoke select on inbox_pauses from "+role, "revoke insert, update on inbox_checkpoints from "+role)
+	term.run("check").expect(t, exitFailure, "privileges")
+	if got := statementsOf(t, term.runBriefly(term.sqlStore())); got != example {
+		t.Errorf("the error has\n%s\nand the manual\n%s", got, example)
+	}
+	owner.exec(example)
 
 	term.run("check", "--json").lacks(t, "privileges", "denied")
 	term.insertConsumerRows()
 	term.confirmed("forget --undo 77 --consumer billing --tenant acme").expect(t, exitOK, "1 key", "2 unpublished outbox messages")
-	term.confirmed(renameBilling+" --stopped").expect(t, exitFailure, "inbox_horizons", "42501")
+	owner.exec("revoke delete on inbox_horizons from " + role)
+	term.confirmed(renameBilling+" --stopped").expect(t, exitFailure, "42501", `grant delete on "`+owner.schema+`".inbox_horizons to "`+role+`";`)
 	owner.exec("grant delete on inbox_horizons to " + role)
 	term.confirmed(renameBilling+" --stopped").expect(t, exitOK, "1 key")
 	charges := term.service("charges")
@@ -99,8 +109,8 @@ func TestDocumentedGrants(t *testing.T) {
 	charges.expect(inbox.Replay, "77", "globex")
 }
 
-// docs/deploying.md lists these privileges for an operator who retries and discards.
-func TestDocumentedGrantsOfAnOperator(t *testing.T) {
+// An operator who only retries and discards needs few privileges.
+func TestRetryNeedsFewPrivileges(t *testing.T) {
 	t.Parallel()
 	owner := onPostgres(t)
 	l := newLedger(owner)

@@ -38,7 +38,7 @@ func exportedLines(t *testing.T, text string) (all []exportedLine) {
 // Bodies come only on request, one line a message, in pages.
 func TestExport(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(1100, func(r *driver.ParkedRecord) {
+	term, spy := onSpy(t, parkedRows(1100, func(r *driver.ParkedRecord) {
 		r.Message = &broker.Message{Body: []byte("secret\n"), Headers: broker.Headers{{Name: "trace", Value: []byte("secret")}}}
 		if r.ID == 2 {
 			r.Message.Body = []byte("secret\xff")
@@ -50,7 +50,7 @@ func TestExport(t *testing.T) {
 		t.Errorf("%d lines, the first is %+v", len(lines), lines[0])
 	}
 	o.lacks(t, "secret", "trace")
-	if n := slices.Max(fake.pages); n > cli.PageSize {
+	if n := slices.Max(spy.pages); n > cli.PageSize {
 		t.Errorf("a page of %d", n)
 	}
 	lines = exportedLines(t, term.must("dead", "export", "--bodies", "--limit", "3"))
@@ -64,7 +64,7 @@ func TestExport(t *testing.T) {
 
 func TestExportToAFile(t *testing.T) {
 	t.Parallel()
-	term, _ := onFake(t, parkedRows(3, nil)...)
+	term, _ := onSpy(t, parkedRows(3, nil)...)
 	path := filepath.Join(t.TempDir(), "dead.jsonl")
 	term.run("dead", "export", "--output", path).expect(t, exitOK, "3 messages written to "+path)
 	content, err := os.ReadFile(path)
@@ -80,21 +80,16 @@ func TestExportToAFile(t *testing.T) {
 // A message that is handled meanwhile is left out.
 func TestExportInterrupted(t *testing.T) {
 	t.Parallel()
-	term, fake := onFake(t, parkedRows(4, nil)...)
+	term, spy := onSpy(t, parkedRows(4, nil)...)
 	ctx, cancel := context.WithCancel(t.Context())
 	term.ctx = ctx
-	gone := false
-	term.watch = func(store keeper) keeper {
-		fake.keeper = store
-		return getHook{fake, func(id int64) {
-			switch {
-			case id == 2 && !gone:
-				gone = true
-				fake.rows = slices.Delete(fake.rows, 1, 2)
-			case id == 3:
-				cancel()
-			}
-		}}
+	spy.beforeGet = func(id int64) {
+		switch id {
+		case 2:
+			term.exec("delete from inbox_parked where id = 2")
+		case 3:
+			cancel()
+		}
 	}
 	o := term.run("dead", "export", "--bodies")
 	o.expect(t, exitFailure, "interrupted", "stopped after 1 message; to continue, rerun with --after 1")
@@ -105,17 +100,6 @@ func TestExportInterrupted(t *testing.T) {
 	if lines := exportedLines(t, term.must("dead", "export", "--bodies", "--after", "1")); len(lines) != 2 || lines[0].ID != 3 {
 		t.Errorf("%+v", lines)
 	}
-}
-
-// getHook calls got before every GetParked.
-type getHook struct {
-	*fakeKeeper
-	got func(id int64)
-}
-
-func (h getHook) GetParked(ctx context.Context, id int64) (*driver.ParkedRecord, error) {
-	h.got(id)
-	return h.fakeKeeper.GetParked(ctx, id)
 }
 
 // must returns the standard output of a command that succeeded.

@@ -80,7 +80,7 @@ func (p *program) printGrants(role string, f grantsFlags) error {
 	case f.readOnly && (f.operator || f.outbox):
 		return cli.Usagef("--read-only cannot be used with --operator or --outbox: it covers all tables, and allows no change")
 	case d == dburl.SQLite:
-		return cli.Usagef("SQLite has no roles or privileges")
+		return errors.New("SQLite has no roles or privileges")
 	}
 	var v grantsView
 	if d == dburl.MySQL {

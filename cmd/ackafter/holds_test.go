@@ -132,7 +132,7 @@ func (l *ledger) startLiveHandler() (save func()) {
 }
 
 // retryResult is a part of the JSON of "dead retry".
-type retryResult struct{ Count, Held, Unprotected int }
+type retryResult struct{ Count, Held int }
 
 func (l *ledger) wantRetry(want retryResult, args ...string) {
 	l.t.Helper()
@@ -305,7 +305,7 @@ func (l *ledger) addSilentInstance(report intake.Report) {
 	noError(l.t, l.store.SaveInstances(l.t.Context(), []driver.Instance{{Consumer: "billing", ID: "silent", Intake: report.Encode()}}, false))
 }
 
-// A frozen process, or one of release 0.6.0, has an open transaction. The server shows its end, after the command has returned.
+// A frozen process has an open transaction. The server shows its end, after the command has returned.
 func TestHoldWaitsForSilentInstance(t *testing.T) {
 	t.Parallel()
 	for name, report := range map[string]intake.Report{"frozen": {Running: new(intake.Running), Process: process.ID()}, "older": {}} {
@@ -351,17 +351,17 @@ func TestHoldIgnoresEndedProcess(t *testing.T) {
 	})
 }
 
-func TestRetryWarnsWithoutReports(t *testing.T) {
+// The stored row of an instance may lack its report. The retry then ends as if no instance ran.
+func TestRetryWithoutReports(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	l := newLedger(onPostgres(t))
 	stop := l.start(l.queue.Source(), patient)
-	l.addDeadLetters(0, 1, 2)
+	l.addDeadLetters(0, 1)
 	stop()
 	l.wantRetry(retryResult{Count: 1}, "1")
-	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "0.5.0"}}, false))
-	l.wantRetry(retryResult{Count: 1, Unprotected: 1}, "2")
-	l.operate("dead", "retry", "3").expect(t, exitOK, "may run beside a live one")
+	noError(t, l.store.SaveInstances(t.Context(), []driver.Instance{{Consumer: "billing", ID: "no report"}}, false))
+	l.wantRetry(retryResult{Count: 1}, "2")
 }
 
 // A dead letter's copy returns to the queue in another lane.

@@ -125,38 +125,17 @@ func TestLossesFollowTheirConsumer(t *testing.T) {
 	})
 }
 
-func TestVersion11Tables(t *testing.T) {
-	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		term.must("migrate", "up")
-		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"))
-		term.checkStrictly().expect(t, exitOK, "checkpoints_missing", "ackafter migrate up")
-		term.checkBilling(0).expect(t, exitOK, "checkpoints_missing info")
-		term.checkBilling(inbox.LostCommitsIgnore).lacks(t, "checkpoints")
-		term.run("consumer", "dismiss-losses", "billing").expect(t, exitFailure, "needs migration 12")
-		term.confirmed(renameBilling+" --stopped").expect(t, exitOK)
-		term.run("migrate", "up").expect(t, exitOK, "from version 11")
-		term.checkStrictly().lacks(t, "checkpoints")
-	})
-}
-
 func TestRoleWithoutCheckpoints(t *testing.T) {
 	t.Parallel()
 	owner := onPostgres(t)
 	owner.must("migrate", "up")
 	app, role := owner.asNewRole()
-	owner.grantAsDocumented(role)
-	app.checkStrictly().lacks(t, "checkpoints", "inbox_losses")
+	owner.grant(role)
+	app.checkStrictly().expect(t, exitOK)
 
-	owner.exec("revoke update on inbox_checkpoints from " + role)
-	app.checkStrictly().expect(t, exitOK, "its role lacks update on inbox_checkpoints\n")
-
-	owner.exec("revoke all on inbox_checkpoints, inbox_losses from "+role, "grant delete on inbox_horizons to "+role)
-	app.checkStrictly().expect(t, exitOK, "checkpoints_grant", "lost_commits_unknown", "lacks every grant")
-	app.checkBilling(0).expect(t, exitOK, "checkpoints_grant info")
-	app.checkBilling(inbox.LostCommitsIgnore).lacks(t, "checkpoints", "inbox_losses")
-	app.overview().expect(t, http.StatusOK, "lost_commits_unknown")
-	app.confirmed(renameBilling+" --stopped").expect(t, exitOK)
+	owner.exec("revoke all on inbox_checkpoints, inbox_losses from " + role)
+	app.checkStrictly().expect(t, exitFailure, "lacks privileges on inbox_checkpoints, inbox_losses", ".inbox_losses to")
+	app.checkBilling(inbox.LostCommitsIgnore).lacks(t, "privileges", "inbox_losses")
 	owner.wantRows(0, "true", "inbox_checkpoints", "inbox_losses")
 }
 
@@ -172,7 +151,7 @@ func TestMySQLUserWithoutCheckpoints(t *testing.T) {
 		owner.exec("grant select, update on "+cfg.DBName+".* to "+cfg.User,
 			"grant insert on inbox_checkpoints to "+cfg.User, "grant delete on inbox_losses to "+cfg.User)
 		app := &terminal{t: t, url: cfg.FormatDSN()}
-		app.checkStrictly().expect(t, exitOK, "its role lacks delete on inbox_checkpoints, insert on inbox_losses\n")
+		app.checkStrictly().expect(t, exitFailure, "grant delete on `"+cfg.DBName+"`.inbox_checkpoints to", "grant insert on `"+cfg.DBName+"`.inbox_losses to")
 		owner.wantRows(0, "true", "inbox_checkpoints")
 	})
 }

@@ -22,11 +22,11 @@ import (
 func TestMigrateUpDownUp(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		latest, need := fmt.Sprint(migrations.Version), fmt.Sprint(migrations.MinVersion)
+		latest := fmt.Sprint(migrations.Version)
 		for range 2 {
 			term.run("migrate", "up").expect(t, exitOK, "migrated from version 0 to "+latest)
 			term.run("migrate", "up").expect(t, exitOK, "already at version "+latest)
-			term.run("migrate", "status").expect(t, exitOK, "have version    "+latest+"\n", "need version    "+need+"\n", "latest version  "+latest+"\n")
+			term.run("migrate", "status").expect(t, exitOK, "have version  "+latest+"\n", "need version  "+latest+"\n")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "dropped", "0 stored keys", "0 parked messages")
 			term.run("migrate", "down", "--yes").expect(t, exitOK, "there are no inbox tables")
 			term.run("migrate", "status").expect(t, exitFailure, "none, there are no tables", "the inbox tables are missing (make them with `ackafter migrate up`)")
@@ -68,7 +68,7 @@ func TestMigrateJSON(t *testing.T) {
 		}
 		var status statusView
 		decode(term.run("migrate", "status", "--json"), &status)
-		if status.Have != migrations.Version || status.Need != migrations.MinVersion || status.Latest != migrations.Version || !status.Current {
+		if status.Have != migrations.Version || status.Need != migrations.Version || !status.Current {
 			t.Errorf("status: %+v", status)
 		}
 		for i := range 3 {

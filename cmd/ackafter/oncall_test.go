@@ -62,19 +62,6 @@ func TestActions(t *testing.T) {
 	})
 }
 
-func TestVersion9Tables(t *testing.T) {
-	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		shop(t, term)
-		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"))
-		term.run("dead", "retry", "11").expect(t, exitOK, "retried 1 message", "was not stored", "needs migration 10")
-		term.run("stats").expect(t, exitOK, "needs migration 10")
-		term.run("actions").expect(t, exitFailure, "needs migration 10")
-		term.run("forget", "A1|paid", "--yes", "--note", "jo").expect(t, exitOK, "1 result")
-		term.run("show", "A1|paid").expect(t, exitOK, "handled")
-	})
-}
-
 func TestStatesAndClashes(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/schema/ownership"
@@ -107,23 +109,6 @@ func TestOutboxInOtherCommands(t *testing.T) {
 	})
 }
 
-// useWithoutOutbox runs the commands that must not need the outbox, on the rows of orders.
-func useWithoutOutbox(t *testing.T, term *terminal) {
-	t.Helper()
-	for _, args := range commandLines(
-		"migrate status", "stats", "check", "show A1|order.paid", "dead list", "dead retry 7", "pipeline list", "purge --dry-run",
-		"forget A1|order.paid", "forget --tenant acme", "forget A1|order.paid --note jo --yes", "forget --tenant acme --keys --note jo --yes",
-	) {
-		o := term.run(args...)
-		if args[0] == "check" { // Its exit code depends on the server's settings.
-			o.lacks(t, "outbox", "tables_", "privileges", "denied")
-		} else if o.code != exitOK {
-			t.Errorf("%q: exit code %d: %s", args, o.code, o.stderr)
-		}
-	}
-	term.run("stats", "--json").expect(t, exitOK, `"outbox": null`)
-}
-
 func (term *terminal) backToVersion7() {
 	term.t.Helper()
 	term.exec(downFile(term.t, "0014_baseline"), downFile(term.t, "0013_notices"), downFile(term.t, "0012_checkpoints"), downFile(term.t, "0011_identity"), downFile(term.t, "0010_oncall"), downFile(term.t, "0009_flow"), downFile(term.t, "0008_outbox"))
@@ -137,20 +122,31 @@ func downFile(t *testing.T, name string) string {
 	return string(ownership.Unguarded(down))
 }
 
-func TestVersion7Tables(t *testing.T) {
+func TestOldTablesAreRefusedUntilMigrated(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		if term.isMySQL() {
-			t.Skip("the tables of MySQL begin at version 10")
-		}
 		orders(t, term)
-		term.backToVersion7()
-		useWithoutOutbox(t, term)
-		for _, args := range commandLines("outbox list", "outbox retry 1", "outbox discard 1", "outbox discard --all --dry-run") {
-			term.run(args...).expect(t, exitFailure, "needs version 8", "run `ackafter migrate up`")
+		refused := func(version string) {
+			t.Helper()
+			for _, args := range commandLines(
+				"migrate status", "stats", "check", "show A1|order.paid", "dead list", "dead retry 7", "pipeline list", "purge --dry-run", "actions",
+				"forget A1|order.paid --note jo --yes", "outbox list", "outbox discard --all --dry-run", "pause billing", "consumer dismiss-losses billing",
+			) {
+				term.run(args...).expect(t, exitFailure, "have version "+version, "run `ackafter migrate up`")
+			}
+			if err := term.runBriefly(term.sqlStore()); !errors.Is(err, inbox.ErrSchemaVersion) {
+				t.Errorf("Run on version %s: %v", version, err)
+			}
 		}
-		term.run("migrate", "down").expect(t, exitFailure, "parked messages.\n", "not confirmed")
-		term.run("migrate", "up").expect(t, exitOK, "from version 7 to 14")
+		term.exec(downFile(t, "0014_baseline"))
+		refused("13")
+		term.run("migrate", "up").expect(t, exitOK, "from version 13")
+		if !term.isMySQL() { // Its tables begin at version 10.
+			term.backToVersion7()
+			refused("7")
+			term.run("migrate", "down").expect(t, exitFailure, "parked messages.\n", "not confirmed")
+			term.run("migrate", "up").expect(t, exitOK, "from version 7")
+		}
 		term.run("stats", "--json").expect(t, exitOK, `"outbox": []`)
 	})
 }
@@ -173,24 +169,29 @@ func TestRoleWithoutOutbox(t *testing.T) {
 	pool := pgtest.DB{URL: term.url}.Pool(t, func(c *pgxpool.Config) { c.MaxConns = 2 })
 	pgxStore, err := inboxpgx.NewWithConfig(pool, &inboxpgx.Config{Schema: term.schema})
 	noError(t, err)
-	noError(t, pgxStore.Migrate(t.Context()))
 	db := term.open()
 	defer db.Close()
 	sqlStore, err := inboxsql.New(db)
 	noError(t, err)
-	noError(t, sqlStore.Migrate(t.Context()))
+	for _, err := range []error{pgxStore.Migrate(t.Context()), sqlStore.Migrate(t.Context())} {
+		if !errors.Is(err, inbox.ErrSchemaVersion) {
+			t.Errorf("Migrate: %v", err)
+		}
+	}
 	term.run("migrate", "up").expect(t, exitFailure, "0008_outbox.up.sql", "42501")
 
 	backlog(owner)
-	term.run("forget", "--tenant", "acme").expect(t, exitOK, "The outbox was skipped")
-	useWithoutOutbox(t, term)
-	term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitNotFound, "The outbox was skipped", `"outbox_denied":true`)
+	owner.grant(role)
+	term.run("check").lacks(t, "outbox", "tables_", "privileges", "denied")
+	term.run("forget", "--tenant", "acme").expect(t, exitFailure, "42501", ".inbox_outbox to", ".inbox_scheduled to")
+	term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitFailure, "42501", `"complete":false`)
 	term.run("outbox", "list").expect(t, exitFailure, "42501")
 
 	// A role that sees the messages must not report that it has erased them.
-	owner.exec("grant select on inbox_outbox to " + role)
+	owner.exec("grant select on inbox_outbox, inbox_scheduled to " + role)
 	term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitFailure, "42501", `"complete":false`)
 	owner.exec("grant update, delete on inbox_outbox to " + role)
+	owner.exec("grant insert on inbox_actions to " + role)
 	term.run("outbox", "retry", "1").expect(t, exitOK)
 	term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitOK, "erased: 1 outbox message")
 }

@@ -36,17 +36,9 @@ func TestPauseAndResume(t *testing.T) {
 		term.run("resume", "billing").expect(t, exitOK, "resumed consumer billing", `"event":"ackafter resume"`)
 		term.run("outbox", "resume", "orders", "--json").expect(t, exitOK, `"was_paused": true`)
 		term.run("stats").lacks(t, "operator")
-
-		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
-		for _, args := range [][]string{{"pause", "billing"}, {"resume", "billing"}, {"outbox", "pause", "orders"}, {"outbox", "resume", "orders"}} {
-			term.run(args...).expect(t, 1, "needs migration 9")
-		}
-		term.run("stats", "--json").expect(t, exitOK, `"pauses": null`)
-		term.run("consumer", "rename", "billing", "charges", "--stopped", "--note", "jo", "--yes").expect(t, exitOK, "moved")
 	})
 }
 
-// A role that was set up before migration 9 has no privilege on the pauses.
 func TestRoleWithoutPauses(t *testing.T) {
 	t.Parallel()
 	owner := onPostgres(t)
@@ -61,8 +53,10 @@ func TestRoleWithoutPauses(t *testing.T) {
 	address.User = url.User(role)
 	term := &terminal{t: t, url: address.String(), schema: owner.schema}
 
-	term.run("stats", "--json").expect(t, exitOK, `"pauses": null`, `"consumer": "billing"`)
-	term.run("check", "--accept", weakServer).expect(t, exitOK, "pause_grant", "may not read inbox_pauses")
-	term.run("pause", "billing").expect(t, exitFailure, "42501", `"complete":false`)
-	term.run("consumer", "rename", "billing", "charges", "--note", "jo", "--yes").expect(t, exitOK, "moved")
+	grant := `grant select, insert, update, delete on "` + owner.schema + `".inbox_pauses to "` + role + `";`
+	term.run("stats", "--json").expect(t, exitFailure, "42501", grant)
+	term.run("check", "--accept", weakServer).expect(t, exitFailure, "privileges", grant)
+	term.run("pause", "billing").expect(t, exitFailure, "42501", `"complete":false`, grant)
+	term.run("consumer", "rename", "billing", "charges", "--note", "jo", "--yes").expect(t, exitFailure, "42501", grant)
+	owner.wantRows(0, "consumer = 'charges'", "inbox_consumers")
 }

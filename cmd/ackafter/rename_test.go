@@ -242,17 +242,6 @@ func TestRepairsOnOtherTables(t *testing.T) {
 		charges.expect(inbox.FirstAttempt, "77", "acme")
 		charges.expect(inbox.Replay, "77", "globex")
 	}
-	t.Run("version 7", func(t *testing.T) {
-		t.Parallel()
-		onEachDatabase(t, func(t *testing.T, term *terminal) {
-			term.must("migrate", "up")
-			term.backToVersion7()
-			if term.isMySQL() { // Its first migration has this column, so a table without it is not ours.
-				term.exec("alter table inbox_schema add column applied integer not null default 7")
-			}
-			repair(t, term)
-		})
-	})
 	t.Run("partitioned", func(t *testing.T) {
 		t.Parallel()
 		term := onPostgres(t)

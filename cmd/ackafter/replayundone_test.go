@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,33 +77,24 @@ select acted_at, expires_at, actor, action, note, detail, tenant, consumer, 'k' 
 func TestRepairByRoleThatCannotRecordIt(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	for _, privilege := range []string{"insert", "update"} {
-		t.Run(privilege, func(t *testing.T) {
-			t.Parallel()
-			owner := startRepair(onPostgres(t), inbox.Config{})
-			source := owner.file(owner.handled("a", "b")...)
-			term, role := owner.asNewRole()
-			owner.grantAsDocumented(role)
-			owner.ddl("revoke " + privilege + " on inbox_actions from " + role)
-			operator := newRepair(&ledger{terminal: term})
-			operator.plan(source).expect(t, exitOK)
-			owner.path = operator.path
+	owner := startRepair(onPostgres(t), inbox.Config{})
+	source := owner.file(owner.handled("a", "b")...)
+	term, role := owner.asNewRole()
+	owner.grant(role, "--operator")
+	owner.ddl("revoke insert on inbox_actions from " + role)
+	operator := newRepair(&ledger{terminal: term})
+	operator.plan(source).expect(t, exitOK)
+	owner.path = operator.path
+	operator.undo().expect(t, exitFailure, "permission denied", "grant insert on", ".inbox_actions to")
+	owner.wantRows(2, "true", "inbox")
 
-			const warning = "WARNING: this role cannot record an undo in inbox_actions"
-			preview := []string{"forget", "--undo", "--from", operator.path, "--dry-run"}
-			owner.operate(preview...).lacks(t, "WARNING")
-			operator.operate(preview...).expect(t, exitOK, warning, "permission denied", "before the undo")
-			operator.operate(slices.Concat(preview, []string{"--json"})...).expect(t, exitOK, `"not_recorded"`)
-			operator.operate("forget", "--undo", "a", "--consumer", "billing").expect(t, exitOK, warning)
-			owner.revert()
-			operator.undo().expect(t, exitOK, "undone: 2 keys", warning, "Pass it --run-outside-window")
-			for _, r := range []*repair{operator, owner} {
-				o := r.replay(source)
-				o.expect(t, exitFailure, "2 keys: gone within the window", "inbox_actions")
-				o.lacks(t, "purged")
-			}
-			operator.replay(source, "--run-outside-window").expect(t, exitOK, "The repair is complete: 2 keys")
-			owner.wantExact(2)
-		})
-	}
+	// An undo without a record, as by an Admin without a user.
+	owner.revert()
+	owner.undo().expect(t, exitOK, "undone: 2 keys")
+	owner.ddl("delete from inbox_actions")
+	o := owner.replay(source)
+	o.expect(t, exitFailure, "2 keys: gone within the window", "inbox_actions")
+	o.lacks(t, "purged")
+	owner.replay(source, "--run-outside-window").expect(t, exitOK, "The repair is complete: 2 keys")
+	owner.wantExact(2)
 }

@@ -47,22 +47,6 @@ func TestScheduledMessages(t *testing.T) {
 	})
 }
 
-func TestVersion8Tables(t *testing.T) {
-	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		if term.isMySQL() {
-			t.Skip("the tables of MySQL begin at version 10")
-		}
-		backlog(term)
-		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"), downFile(t, "0012_checkpoints"), downFile(t, "0011_identity"), downFile(t, "0010_oncall"), downFile(t, "0009_flow"))
-		term.run("outbox", "list", "--scheduled").expect(t, exitFailure, "needs version 9", "run `ackafter migrate up`")
-		term.run("check").lacks(t, "tables_", "inbox_scheduled", "inbox_pauses")
-		term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitOK, "erased: 1 outbox message")
-		term.run("migrate", "down").expect(t, exitFailure, "3 unpublished outbox messages")
-		term.run("migrate", "up").expect(t, exitOK, "from version 8 to 14")
-	})
-}
-
 // The pauses and scheduled messages of version 9 behave as testdata/compat/README.md lists them.
 func TestStoredDataVersion9(t *testing.T) {
 	t.Parallel()

@@ -26,9 +26,6 @@ func TestStatsAndCheckAgree(t *testing.T) {
 		if got := term.severityOf("disconnected"); got != "warning" {
 			t.Errorf("disconnected has the severity %q", got)
 		}
-		if n := term.count(`select count(*) from inbox_instances where report like '%"state":"stuck"%'`); n != 2 {
-			t.Errorf("an older release sees trouble in %d reports, want 2", n)
-		}
 		term.insertKey(keyRow{consumer: "billing", key: "1", result: []byte("1")})
 		term.run("forget", "1", "--yes", "--note", "jo").expect(t, exitOK)
 		term.run("stats").lacks(t, "too large")
@@ -79,21 +76,19 @@ func TestPauseIsShownOnlyWhenObeyed(t *testing.T) {
 		term.must("migrate", "up")
 		term.insertConsumer("billing", "json:id;v1")
 		obeys := driver.Instance{Consumer: "billing", ID: "a", Worker: "host:1", State: driver.Paused, Pause: driver.PauseObeyed}
-		denied := driver.Instance{Consumer: "billing", ID: "b", Worker: "host:2", State: driver.Working, Pause: driver.PauseUnreadable}
-		term.report(obeys, denied, driver.Instance{Destination: "events", ID: "c", Worker: "host:3", State: driver.Idle, Pause: driver.PauseUnreadable})
-		term.run("pause", "billing").expect(t, exitOK, "go on working: host:2\n")
-		term.run("outbox", "pause", "events").expect(t, exitOK, "go on working: host:3\n")
+		working := driver.Instance{Consumer: "billing", ID: "b", Worker: "host:2", State: driver.Working, Pause: driver.PauseUnseen}
+		term.report(obeys, working, driver.Instance{Destination: "events", ID: "c", Worker: "host:3", State: driver.Idle, Pause: driver.PauseUnseen})
+		term.run("pause", "billing").expect(t, exitOK, "paused consumer billing")
+		term.run("outbox", "pause", "events").expect(t, exitOK, "paused destination events")
 		term.run("stats").expect(t, exitOK, "working since", "not confirmed by host:2\n", "not confirmed by host:3\n")
-		term.run("check", "--strict").expect(t, exitFailure, "pause_ignored", "host:2 may not read inbox_pauses", "host:3 may not")
 
-		// An older release does not say whether it obeys.
-		denied.Pause = ""
+		// The processes have had time to obey.
 		term.exec("delete from inbox_pauses")
 		term.insert("inbox_pauses", []string{"worker", "consumer", "destination", "reason", "note", "paused_at"}, "", "billing", "", "operator", "", term.moment(ago(time.Hour)))
-		term.report(obeys, denied)
+		term.report(obeys, working)
 		term.run("check", "--strict").expect(t, exitFailure, "not paused: host:2")
-		denied.State = driver.Idle
-		term.report(obeys, denied)
+		working.State, working.Pause = driver.Paused, driver.PauseObeyed
+		term.report(obeys, working)
 		term.run("stats").expect(t, exitOK, "paused since")
 		term.run("check").lacks(t, "pause_ignored")
 	})

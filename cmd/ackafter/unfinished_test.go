@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -15,8 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/schema/tables"
-	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -108,81 +105,38 @@ func TestUnfinishedRequest(t *testing.T) {
 	})
 }
 
-// wantExpiryWithoutNotices checks that both a takeover and the purge delete steps, and that check says what is missing.
-func (term *terminal) wantExpiryWithoutNotices(owner *terminal, code string) {
-	t := term.t
-	term.run("check").lacks(t, code)
-	id := term.abandonRequest("order-7")
-	owner.expireKeys()
-	term.run("pipeline", "list").expect(t, exitOK, "Unfinished calls", id)
-	term.run("stats", "--json").expect(t, exitOK, `"unfinished": 1,`)
-	term.run("check", "--strict", "--accept", weakServer+",isolation_unset,row_security").expect(t, exitOK, code, "forgotten without a notice")
-	term.overview().expect(t, http.StatusOK, "checkout")
-	term.abandonRequest("order-7")
-	owner.expireKeys()
-	term.purgeAll()
-	owner.wantRows(0, "true", "inbox", "inbox_steps")
-}
-
-func TestVersion12TablesLackOnlyNotices(t *testing.T) {
-	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, term *terminal) {
-		term.must("migrate", "up")
-		term.exec(downFile(t, "0014_baseline"), downFile(t, "0013_notices"))
-		term.wantExpiryWithoutNotices(term, "notices_missing")
-		term.run("pipeline", "list").expect(t, exitOK, `until "ackafter migrate up" has run`)
-		term.run("pipeline", "list", "--json").expect(t, exitOK, `"notices_unknown"`)
-		term.run("pipeline", "dismiss", "n1").expect(t, exitFailure, "needs migration 13")
-	})
-}
-
+// The steps of an unfinished run stay until their notice can be stored.
 func TestRoleWithoutNotices(t *testing.T) {
 	t.Parallel()
-	for name, restrict := range map[string]string{
-		"no grant":           "revoke all on inbox_notices from ROLE",
-		"row-level security": "alter table inbox_notices enable row level security",
+	for code, restrict := range map[string]string{
+		"privileges":   "revoke all on inbox_notices from ROLE",
+		"row_security": "alter table inbox_notices enable row level security",
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(code, func(t *testing.T) {
 			t.Parallel()
 			owner := onPostgres(t)
 			owner.must("migrate", "up")
 			app, role := owner.asNewRole()
-			owner.grantAsDocumented(role)
-			owner.exec(strings.ReplaceAll(restrict, "ROLE", role))
-			app.wantExpiryWithoutNotices(owner, "notices_grant")
-			owner.wantRows(0, "true", "inbox_notices")
-
-			owner.exec("grant insert on inbox_notices to "+role, "create policy everything on inbox_notices using (true)")
-			app.abandonRequest("order-8")
-			app.run("check").lacks(t, "notices_grant")
+			owner.grant(role)
+			app.abandonRequest("order-7")
 			owner.expireKeys()
+			owner.exec(strings.ReplaceAll(restrict, "ROLE", role))
+			app.checkStrictly().expect(t, exitFailure, code, "inbox_notices")
+			var err error
+			for deleted := 0; err == nil && deleted == 0; {
+				var step driver.PurgeStep
+				step, err = app.sqlStore().Purge(t.Context(), driver.PurgeRequest{Limit: 10, Worker: "test", Grace: time.Millisecond})
+				deleted = step.Deleted
+			}
+			if !sqlstate.IsDenied(err) {
+				t.Errorf("the purge returns %v", err)
+			}
+			owner.wantRows(1, "true", "inbox")
+
+			owner.exec("grant insert on inbox_notices to "+role, "create policy everything on inbox_notices using (true)", "update inbox_purges set busy_until = null")
+			app.checkStrictly().expect(t, exitOK)
 			app.purgeAll()
 			owner.wantRows(1, "true", "inbox_notices")
 		})
 	}
-}
-
-func TestMySQLUserWithoutNotices(t *testing.T) {
-	t.Parallel()
-	mysqltest.Each(t, func(t *testing.T, server string) {
-		owner := &terminal{t: t, url: mysqltest.Migrated(t, server)}
-		cfg := mysqltest.Parse(t, owner.url)
-		cfg.User = fmt.Sprintf("cli_%x", rand.Uint64())
-		cfg.Passwd = ""
-		owner.exec("create user " + cfg.User)
-		defer owner.exec("drop user " + cfg.User)
-		for _, table := range tables.Names(func(t tables.Table) bool { return t.Name != "inbox_notices" && t.Name != "inbox_guard_target" }) {
-			owner.exec("grant select, insert, update, delete on " + table + " to " + cfg.User)
-		}
-		app := &terminal{t: t, url: cfg.FormatDSN()}
-		app.wantExpiryWithoutNotices(owner, "notices_grant")
-		app.run("pipeline", "list").expect(t, exitOK, "may not read inbox_notices")
-		owner.wantRows(0, "true", "inbox_notices")
-
-		owner.exec("grant insert on inbox_notices to " + cfg.User)
-		app.abandonRequest("order-8")
-		owner.expireKeys()
-		app.purgeAll()
-		owner.wantRows(1, "true", "inbox_notices")
-	})
 }

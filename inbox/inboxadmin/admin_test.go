@@ -2,7 +2,6 @@ package inboxadmin_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"reflect"
@@ -83,7 +82,7 @@ func testStats(t *testing.T, r rig) {
 	consumer := inboxadmin.Consumer{Name: "stats", KeyDefinition: "json:id;v1", Retention: day, LastSeen: r.start.UTC()}
 	beating := consumer
 	beating.LastSeen = r.ago(-time.Minute).UTC()
-	equal(t, "stats", stats, inboxadmin.Stats{PausesRead: true, Keys: 3, Bytes: max(stats.Bytes, 1), Consumers: []inboxadmin.ConsumerStats{{
+	equal(t, "stats", stats, inboxadmin.Stats{Keys: 3, Bytes: max(stats.Bytes, 1), Consumers: []inboxadmin.ConsumerStats{{
 		Consumer: beating, Registered: true, Instances: 1, Keys: 3, Expired: 1, OldestExpiry: r.ago(day).UTC(),
 		LastMinute: 1, LastHour: 2, Dead: 1, Conflicts: 1, OldestParked: r.ago(time.Hour).UTC(),
 	}}})
@@ -297,7 +296,6 @@ func TestInvalidArguments(t *testing.T) {
 	for want, err := range map[string]error{
 		"db: must not be nil":    second(inboxadmin.New(store, nil, nil)),
 		"SQLite has no schemas":  second(inboxadmin.New(store, db, &inboxadmin.Config{Schema: "inbox"})),
-		"unsupported operation":  second(inboxadmin.New(struct{ inbox.Store[*sql.Tx] }{store}, db, nil)),
 		"store: must not be nil": second(inboxadmin.New((*inboxsql.Store)(nil), db, nil)),
 		`Action = ""`:            second(admin.Apply(ctx, inboxadmin.BulkRequest{IDs: []int64{1}})),
 		"IDs and Filter.State":   second(admin.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: "jo", IDs: []int64{}})),

@@ -16,7 +16,7 @@ func testOutbox(t *testing.T, r rig) {
 	r.series(t, messages-1, `insert into @inbox_outbox (`+columns+`) select 'orders', 1, 'refused', `+r.timeSQL("-3600000000")+` from series`)
 
 	stats, err := r.Stats(t.Context(), "")
-	if b := stats.Outbox; err != nil || !stats.OutboxCounted || len(b) != 1 || b[0].Messages != int64(messages) || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {
+	if b := stats.Outbox; err != nil || len(b) != 1 || b[0].Messages != int64(messages) || b[0].Refused != 1 || !b[0].Oldest.Equal(r.ago(time.Hour)) {
 		t.Errorf("backlog %+v, %v", b, err)
 	}
 	if rows, err := r.ListOutbox(t.Context(), driver.OutboxFilter{}, 2); err != nil || len(rows) != 2 || rows[0].Attempts != 2 || !rows[1].Held {

@@ -28,8 +28,8 @@ func (r rig) wantPauses(t *testing.T, consumer string, want ...string) {
 	for _, p := range stats.Pauses {
 		got = append(got, fmt.Sprintf("%s/%s/%s/%s", p.Consumer, p.Destination, p.Worker, p.Note))
 	}
-	if !stats.PausesRead || !slices.Equal(got, want) {
-		t.Errorf("pauses of %q: %q, read %v; want %q", consumer, got, stats.PausesRead, want)
+	if !slices.Equal(got, want) {
+		t.Errorf("pauses of %q: %q; want %q", consumer, got, want)
 	}
 }
 

@@ -143,7 +143,6 @@ func otherCases(r rig, tenant string) []readCase {
 		}},
 		{"Actions, the first page", func(ctx context.Context) error { return errorOf(r.Actions(ctx, inboxadmin.ActionFilter{Limit: 10})) }},
 		{"Check", r.Check},
-		{"CheckActions", r.CheckActions},
 		{"Now", func(ctx context.Context) error { return errorOf(r.Now(ctx)) }},
 		{"Consumers", func(ctx context.Context) error { return errorOf(r.Consumers(ctx)) }},
 		{"Expired", func(ctx context.Context) error { return errorOf(r.Expired(ctx)) }},

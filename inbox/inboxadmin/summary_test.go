@@ -1,6 +1,7 @@
 package inboxadmin_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -63,7 +64,7 @@ func TestSummaries(t *testing.T) {
 				Consumer: summary.Consumers[0].Consumer, Registered: true, Expired: 1, OldestExpiry: r.ago(day).UTC(),
 				Retry: 1, Dead: 3, Conflicts: 1, OldestParked: parked, OldestPending: parked,
 			}, {Consumer: summary.Consumers[1].Consumer, Registered: true}},
-			Outbox: []driver.OutboxBacklog{{Destination: "orders", Messages: 1, Oldest: r.ago(time.Minute).UTC()}}, OutboxCounted: true,
+			Outbox: []driver.OutboxBacklog{{Destination: "orders", Messages: 1, Oldest: r.ago(time.Minute).UTC()}},
 		})
 
 		groups, err := r.GroupParked(t.Context(), driver.ParkedFilter{State: driver.ParkedDead})
@@ -74,9 +75,9 @@ func TestSummaries(t *testing.T) {
 			equal(t, fmt.Sprint("failures up to ", limit), failures, want)
 		}
 
-		_, err = r.db.ExecContext(t.Context(), "drop table "+r.prefix+"inbox_outbox") // As in version 7.
+		_, err = r.db.ExecContext(t.Context(), "drop table "+r.prefix+"inbox_outbox")
 		noError(t, err)
-		if summary, err := r.Summary(t.Context()); err != nil || summary.OutboxCounted {
+		if summary, err := r.Summary(t.Context()); !errors.Is(err, inbox.ErrNoSchema) {
 			t.Errorf("without an outbox: %+v, %v", summary, err)
 		}
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 )
 
@@ -99,8 +100,6 @@ func adviceCases() []adviceCase {
 		{name: "large batches", request: driver.AdviceRequest{BatchSize: 61}, code: "batch_size", severity: inbox.SeverityInfo},
 		{name: "smaller batches", request: driver.AdviceRequest{BatchSize: 60}, code: "batch_size", without: true},
 		{name: "all privileges", role: everyPrivilege, code: "privileges", without: true},
-		{name: "a privilege is missing", role: everyPrivilege + "; revoke delete on inbox from {role}", code: "privileges", severity: inbox.SeverityError},
-		{name: "no schema", role: "grant select, insert, update, delete on all tables in schema {schema} to {role}", config: &inboxpgx.Config{Schema: "{schema}"}, code: "privileges", severity: inbox.SeverityError},
 		{name: "row security", role: everyPrivilege + "; alter table inbox enable row level security", code: "row_security", severity: inbox.SeverityWarning},
 		{
 			name: "hidden tables", sql: "create schema {schema}_b; create table {schema}_b.inbox (like inbox)", settings: set("search_path", "{schema},{schema}_b"),
@@ -318,13 +317,9 @@ func advise(t *testing.T, db pgtest.DB, c *adviceCase) []inbox.Finding {
 // everything works, and without any one of them it is said.
 func TestPrivilegesSuffice(t *testing.T) {
 	t.Parallel()
-	needs := map[string]string{
-		"inbox": "select, insert, update, delete", "inbox_parked": "select, insert, update, delete",
-		"inbox_consumers": "select, insert, update", "inbox_guard": "select, insert, delete", "inbox_schema": "select",
-		"inbox_runs": "select, insert, update, delete", "inbox_starts": "select, insert, update, delete",
-		"inbox_horizons": "select, insert, update", "inbox_marks": "select, insert, update, delete", "inbox_purges": "select, insert, update",
-		"inbox_steps": "select, insert, update, delete", "inbox_replays": "select, insert, update, delete",
-		"inbox_rereads": "select, insert, update, delete",
+	needs := map[string]string{}
+	for _, grant := range tables.Grants(tables.Service, "") {
+		needs[grant.Table] = grant.Privileges.String()
 	}
 	db := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))
 	role, run := newRole(t, db)
@@ -336,8 +331,8 @@ func TestPrivilegesSuffice(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if found := codes(adviseOn(t, pool, nil, usual)); slices.Contains(found, "privileges") {
-		t.Errorf("found %v", found)
+	if err := store.CheckAccess(t.Context(), tables.Service); err != nil {
+		t.Error(err)
 	}
 	if err := useAll(t, store); err != nil {
 		t.Error(err)
@@ -345,11 +340,9 @@ func TestPrivilegesSuffice(t *testing.T) {
 	for table, privileges := range needs {
 		for privilege := range strings.SplitSeq(privileges, ", ") {
 			run(t.Context(), "revoke "+privilege+" on "+table+" from {role}")
-			found := adviseOn(t, pool, nil, usual)
-			if !slices.ContainsFunc(found, func(f inbox.Finding) bool {
-				return f.Code == "privileges" && f.Setting == db.Schema+"."+table && f.Value == "lacks "+privilege
-			}) {
-				t.Errorf("without %s on %s: %+v", privilege, table, found)
+			err := store.CheckAccess(t.Context(), tables.Service)
+			if want := fmt.Sprintf(":\ngrant %s on %q.%s to %q;", privilege, db.Schema, table, role); !strings.HasSuffix(fmt.Sprint(err), want) {
+				t.Errorf("without %s on %s: %v", privilege, table, err)
 			}
 			run(t.Context(), "grant "+privilege+" on "+table+" to {role}")
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -80,7 +81,7 @@ func TestMySQLMigrateAfterACut(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 4 {
 				wg.Go(func() {
-					if err := errors.Join(store.Migrate(t.Context()), store.Check(t.Context()), store.CheckOutbox(t.Context())); err != nil {
+					if err := errors.Join(store.Migrate(t.Context()), store.Check(t.Context()), store.CheckAccess(t.Context(), tables.Operator)); err != nil {
 						t.Errorf("after %d statements: %v", done, err)
 					}
 				})

@@ -137,5 +137,5 @@ func TestRoleThatOnlyReads(t *testing.T) {
 	reader := schema.Pool(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["role"] = "pg_read_all_data" })
 	v := newShop(t, stdlib.OpenDBFromPool(reader)).open(t, inboxui.Config{AllowActions: true})
 	v.get("").shows(ok, "Dead letters 1", "may not write all that a consumer must").lacks("grant ")
-	v.get("?view=confirm&action=retry&id=1").submit().shows(http.StatusForbidden, "update on inbox_parked", "changed 0 messages").lacks("may have been applied")
+	v.get("?view=confirm&action=retry&id=1").submit().shows(http.StatusForbidden, "migrate grants ROLE --operator", "changed 0 messages").lacks("may have been applied")
 }

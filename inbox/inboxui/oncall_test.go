@@ -69,6 +69,8 @@ func TestStates(t *testing.T) {
 
 		form := v.get("").click("Pause…").shows(ok, "Pause billing?")
 		form.submit("for", "soon").shows(http.StatusBadRequest, "Nothing was changed")
+		first.Pause, second.Pause = driver.PauseObeyed, driver.PauseObeyed
+		noError(t, s.store.SaveInstances(t.Context(), []driver.Instance{first, second}, false))
 		form.submit("for", "1 day", "note", "bank is down").shows(ok, "Paused.", "paused for", "Resume", "An operator paused it", "in 1d", "bank is down").
 			submit().shows(ok, "Resumed.", "stuck for")
 		v.get("?view=actions").shows(ok, "resume ann billing", "pause until", "ann billing bank is down")
@@ -293,22 +295,6 @@ func TestTheLaneIsHiddenWithTheBrokerKey(t *testing.T) {
 	noError(t, err)
 	s.open(t, inboxui.Config{}).get("?view=message&id=1").shows(ok, "Lane", "hidden").lacks("jo@")
 	s.open(t, everything).get("?view=message&id=1").shows(ok, "Lane", "jo@example.org")
-}
-
-func TestOnVersion9Tables(t *testing.T) {
-	t.Parallel()
-	onEachDatabase(t, func(t *testing.T, s *shop) {
-		s.fail(t, event("1", "paid"), errors.New("declined"))
-		for _, statement := range []string{"drop table inbox_actions", "drop table inbox_instances", "update inbox_schema set version = 7, applied = 9"} {
-			_, err := s.db.ExecContext(t.Context(), statement)
-			noError(t, err)
-		}
-		v := s.open(t, everything)
-		v.get("").shows(ok, "needs migration 10")
-		v.get("?view=actions").shows(http.StatusServiceUnavailable, "needs migration 10")
-		v.get("?view=correct&id=1").submit("body", `{"order":"1","event":"paid"}`, "note", "typo").shows(http.StatusServiceUnavailable, "needs migration 10")
-		v.get("?view=confirm&action=retry&id=1").submit().shows(ok, "Retried 1 message.")
-	})
 }
 
 func TestOneInstanceWithFailingMessagesColorsTheCard(t *testing.T) {

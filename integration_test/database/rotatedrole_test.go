@@ -174,7 +174,7 @@ func TestMissingGrantKeepsThePool(t *testing.T) {
 		}
 	}
 	if n := s.logins.Load(); n != 1 {
-		t.Errorf("%d logins without the grant for an optional table", n)
+		t.Errorf("%d logins without the grant for one table", n)
 	}
 	claims := []driver.Claim{{Key: inbox.Key{Consumer: "billing", MessageKey: "1"}}}
 	for range 20 {

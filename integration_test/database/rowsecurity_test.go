@@ -49,16 +49,13 @@ func TestEveryCheckCoversEveryTable(t *testing.T) {
 	}
 }
 
-func TestChecksOfOptionalTables(t *testing.T) {
+func TestChecksOfOutboxTables(t *testing.T) {
 	t.Parallel()
 	const secure = "alter table inbox_outbox enable row level security; "
 	const allowAll = secure + "create policy service on inbox_outbox to {role} using (true); "
 	for name, c := range map[string]struct{ sql, want string }{
-		"no privileges":   {sql: secure + "alter table inbox_outbox set unlogged; revoke all on inbox_outbox from {role}"},
-		"some privileges": {"revoke delete on inbox_outbox from {role}", "[info feature_grant public.inbox_outbox]"},
-		"the user's table beside older tables": {
-			sql: "update inbox_schema set version = 7, applied = 9; drop table inbox_actions; create unlogged table inbox_actions (); grant all on inbox_actions to {role}",
-		},
+		"no privileges":                  {sql: secure + "alter table inbox_outbox set unlogged; revoke all on inbox_outbox, inbox_outbox_leases, inbox_scheduled from {role}"},
+		"some privileges":                {"revoke delete on inbox_outbox from {role}", "[info outbox_privileges role]"},
 		"unlogged messages":              {"alter table inbox_scheduled set unlogged", "[error unlogged public.inbox_scheduled]"},
 		"no key":                         {"alter table inbox_pauses drop constraint inbox_pauses_pkey", "[warning unique public.inbox_pauses]"},
 		"an exempt role":                 {sql: secure + "alter role {role} bypassrls"},
@@ -84,8 +81,8 @@ create policy w on inbox_outbox for update using (true); create policy d on inbo
 			d := newGrantedDatabase(t, servers.Postgres(t))
 			d.exec(c.sql)
 			var got string
-			for _, f := range d.check("privileges", "feature_grant", "unlogged", "unique", "row_security") {
-				got += fmt.Sprintf("[%s %s %s]", f.Severity, f.Code, f.Setting)
+			for _, f := range d.check("privileges", "outbox_privileges", "unlogged", "unique", "row_security") {
+				got += fmt.Sprintf("[%s %s %s]", f.Severity, f.Code, strings.Fields(f.Setting)[0])
 			}
 			if got != c.want {
 				t.Errorf("found %s, want %s", got, c.want)

@@ -7,12 +7,8 @@ import (
 	"errors"
 	"regexp"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/broker/memory"
@@ -138,30 +134,4 @@ func TestPoolerReadsFromAStandby(t *testing.T) {
 	d.failOver(seven)
 	d.wantEffects(span(0, 7)...)
 	s.wantLoss(true, k.source())
-}
-
-func TestMissingGrantsLeaveTheServersLogAlone(t *testing.T) {
-	t.Parallel()
-	testenv.FullOnly(t)
-	d := postgres(t)
-	k := newTopic(t)
-	role := d.useRole("all on inbox_checkpoints, inbox_losses")
-	var refusals atomic.Int64
-	s := d.service(options{pool: func(c *pgxpool.Config) {
-		c.ConnConfig.OnPgError = func(_ *pgconn.PgConn, err *pgconn.PgError) bool {
-			if err.Code == "42501" {
-				refusals.Add(1)
-			}
-			return err.Severity != "FATAL"
-		}
-	}}).run(k.open())
-	await(t, "the check at the start", func() bool { return s.hasLogged("checkpoints_grant") })
-	atStart := refusals.Load()
-	<-time.After(35 * time.Second) // Two tries. Nothing signals that a statement was not sent.
-	if later := refusals.Load() - atStart; later > 0 {
-		t.Errorf("%d refused statements after the start", later)
-	}
-	d.exec("grant all on inbox_checkpoints, inbox_losses to " + role)
-	k.produce(0)
-	d.awaitCheckpoints(1)
 }

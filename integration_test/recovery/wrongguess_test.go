@@ -2,6 +2,7 @@ package recovery_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -270,31 +271,6 @@ func TestSeveralWritableServers(t *testing.T) {
 	d.wantEffects(span(0, 39)...)
 }
 
-func TestMigrationOfARunningConsumer(t *testing.T) {
-	t.Parallel()
-	testenv.Slow(t)
-	d := postgres(t)
-	k := newTopic(t)
-	d.exec("alter table inbox_checkpoints rename to hidden", "update inbox_schema set version = 7, applied = 11")
-	s := d.service(options{}).run(k.open())
-	k.produce(0)
-	k.awaitCommitted(1)
-	d.exec("alter table hidden rename to inbox_checkpoints", "update inbox_schema set applied = 12")
-	d.awaitCheckpoints(1)
-	s.wantNoLoss(0)
-	one := d.backUp()
-	k.produce(1)
-	d.awaitCheckpoints(2)
-	d.failOver(one)
-	d.wantEffects(0, 1)
-
-	d.exec("drop table inbox_checkpoints", "update inbox_schema set version = 7, applied = 11")
-	d.failOver(nil)
-	k.produce(2)
-	k.awaitCommitted(3)
-	d.wantEffects(0, 1, 2)
-}
-
 func TestMissingGrant(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -304,15 +280,16 @@ func TestMissingGrant(t *testing.T) {
 			d := postgres(t)
 			k := newTopic(t)
 			d.useRole(privilege)
-			s := d.service(options{}).run(k.open())
-			if strings.HasSuffix(privilege, "losses") {
-				d.exec(handleSix(d, k)...)
-				s.wantLoss(true, k.source())
-			} else {
-				k.produce(span(0, 5)...)
+			err := d.service(options{}).Run(t.Context(), k.open())
+			if !errors.Is(err, inbox.ErrPrivilege) {
+				t.Fatalf("Run: %v", err)
 			}
+			_, statements, _ := strings.Cut(err.Error(), "\n")
+			d.exec(strings.Split(statements, "\n")...)
+			d.service(options{}).run(k.open())
+			k.produce(span(0, 5)...)
 			d.wantEffects(span(0, 5)...)
-			k.awaitCommitted(6)
+			d.awaitCheckpoints(6)
 		})
 	}
 }

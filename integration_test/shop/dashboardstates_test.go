@@ -17,7 +17,7 @@ func tourStates(o *operator) {
 	reports := []driver.Instance{
 		{Consumer: "archive", Stopped: true},
 		{Consumer: "mail", State: driver.Failing, Reason: "every message fails", Error: `column "currency" does not exist`},
-		{Consumer: "search", State: driver.Working, Pause: driver.PauseUnreadable},
+		{Consumer: "search", State: driver.Working, Pause: driver.PauseUnseen},
 		{Consumer: "shipping", State: driver.Disconnected, Reason: "it cannot read from the broker", Error: cause, Lag: -1},
 		{Destination: "audit", Stopped: true},
 		{Destination: "events", State: driver.Disconnected, Reason: "it cannot publish to the broker", Error: cause},
@@ -42,7 +42,7 @@ func tourStates(o *operator) {
 			o.t.Fatal(err)
 		}
 		o.open("").shows("disconnected for 5h", "lag unknown", "failing for 5h", `column "currency"`, "stopped for",
-			"not confirmed by host:1", "may not read inbox_pauses", "It cannot publish").showsMarkup("error")
+			"not confirmed by host:1", "It cannot publish").showsMarkup("error")
 		got := evaluate[[]string](o.tab, `() => [...document.querySelectorAll(".cards .heading, tbody tr")].
 			map(e => e.querySelector("h2, a").innerText + " " + e.querySelector(".badge").classList.item(1)).filter(s => !s.startsWith("billing"))`)
 		if want := []string{"shipping bad", "mail bad", "search warn", "archive null", "events bad", "audit null"}; !slices.Equal(got, want) {

@@ -106,7 +106,7 @@ func (h *Horizon) MayHavePurged(source string, c *Claim) bool {
 	case h.EventTime.IsZero(), c.EventTime.UnixMicro() <= h.EventTime.UnixMicro():
 		return true
 	case time.Until(c.EventTime) > clockSkew:
-		return true // The first release purged keys that were dated ahead. Only their positions are left.
+		return true // In tables of release 0.1.0, keys that were dated ahead can be purged. Only their positions are left.
 	case c.StableTime:
 		return false
 	}

@@ -53,10 +53,12 @@ var citusMacros = map[string]string{
 }
 
 // isDistributed finds the trigger that Citus puts on its tables. Citus's own catalog would make the
-// query fail on other servers.
+// query fail on other servers. So would a schema that the role may not use, before Store.CheckAccess could name it.
 const isDistributed = `select t.oid is not null, exists (select from pg_trigger as g
   where g.tgrelid = t.oid and g.tgfoid = t.proc), t.proc is not null
-from (select to_regclass($1::text)::oid as oid, to_regproc('pg_catalog.citus_truncate_trigger')::oid as proc) as t`
+from (select to_regclass(case when not exists (select from pg_namespace as n
+    where n.nspname = $2::text::name and not has_schema_privilege(n.oid, 'usage')) then $1::text end)::oid as oid,
+  to_regproc('pg_catalog.citus_truncate_trigger')::oid as proc) as t`
 
 // Detect finds out whether Citus has distributed the tables. Call it before Expand. Once it has found the
 // tables, it sends nothing until Forget.
@@ -65,7 +67,7 @@ func (d *Dialect) Detect(ctx context.Context, run Runner) error {
 		return nil
 	}
 	var exists, citus, extension bool
-	if err := run(ctx, statement(isDistributed, d.prefix+"inbox").Scan(&exists, &citus, &extension)); err != nil || !exists {
+	if err := run(ctx, statement(isDistributed, d.prefix+"inbox", d.schema).Scan(&exists, &citus, &extension)); err != nil || !exists {
 		return err
 	}
 	d.citus.Store(citus)

@@ -1,6 +1,7 @@
 package drivertest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -80,7 +81,7 @@ func eraseKey[Tx any](s *storeSuite[Tx]) {
 	}
 	s.wantCount(1, "select count(*) from inbox_parked where body is not null or headers is not null or state <> 'discarded'")
 	s.wantCount(1, "select count(*) from inbox_parked where state = 'discarded' and error = 'request 4711'")
-	// An older release has left the lane, which holds the broker's key.
+	// A stored row may still have its lane, which holds the broker's key.
 	s.outside("update inbox_parked set lane = fingerprint where state = 'discarded'")
 	s.erase(driver.EraseRequest{MessageKey: "K2", Note: "request 4711"})
 	s.wantCount(0, "select count(*) from inbox_parked where state = 'discarded' and length(lane) > 0")
@@ -168,8 +169,8 @@ func eraseOutbox[Tx any](s *storeSuite[Tx]) {
 	s.wantCount(2, "select count(*) from inbox_outbox")
 	s.wantCount(2, "select count(*) from inbox_outbox where 'stays' in (tenant, consumer)")
 	s.outside("drop table inbox_outbox")
-	if done := s.erase(driver.EraseRequest{Tenant: "stays"}); done != (driver.Erased{}) {
-		s.Errorf("without the outbox table: %+v", done)
+	if _, err := s.Store.Erase(s.ctx, driver.EraseRequest{Tenant: "stays", Limit: 1}); !errors.Is(err, driver.ErrNoSchema) {
+		s.Errorf("without the outbox table: %v, want ErrNoSchema", err)
 	}
 }
 

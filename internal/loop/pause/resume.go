@@ -9,7 +9,7 @@ import (
 
 // To end the pauses that processes have begun themselves, an operator stores a resume request: a short-lived row
 // among the processes' pause reports. Deleting the reports would not do, because a process could not tell that from
-// their expiry. Earlier releases' processes ignore the row. Its worker and reason are a stored format.
+// their expiry. Its worker and reason are a stored format.
 const (
 	resumeWorker                      = "(all)"
 	resumeReason   driver.PauseReason = "resuming"

@@ -12,20 +12,18 @@ import (
 
 func TestRequire(t *testing.T) {
 	t.Parallel()
-	const base, next = migrations.MinVersion, migrations.Version + 1
+	const now, next = migrations.Version, migrations.Version + 1
 	for _, row := range []struct {
-		name                    string
-		breaking, applied, need int
-		advice                  string // empty: no error
+		name              string
+		breaking, applied int
+		advice            string // empty: no error
 	}{
-		{"oldest supported tables", base, base, base, ""},
-		{"older tables", base - 1, base - 1, base, "ackafter migrate up"},
-		{"additive migration of a newer release", base, next, base, ""},
-		{"breaking migration of a newer release", next, next, base, "use a newer release"},
-		{"feature before its migration", base, base, next, "ackafter migrate up"},
-		{"feature after its migration", base, next, next, ""},
+		{"current tables", 7, now, ""},
+		{"older tables", 7, now - 1, "ackafter migrate up"},
+		{"additive migration of a newer release", now, next, ""},
+		{"breaking migration of a newer release", next, next, "use a newer release"},
 	} {
-		err := migrate.TableVersion{Breaking: row.breaking, Applied: row.applied}.Require(row.need)
+		err := migrate.TableVersion{Breaking: row.breaking, Applied: row.applied}.Require()
 		switch {
 		case row.advice == "" && err != nil:
 			t.Errorf("%s: %v", row.name, err)

@@ -2,7 +2,6 @@ package tables_test
 
 import (
 	"io/fs"
-	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -61,28 +60,6 @@ func TestListHasEveryTableOfTheMigrations(t *testing.T) {
 		if c.version != table.Version || strings.Contains(c.definition, " as identity") != table.Sequenced {
 			t.Errorf("%+v does not match migration %d:%s", table, c.version, c.definition)
 		}
-		if table.Optional() != (table.Version > migrations.MinVersion) {
-			t.Errorf("%s: only the tables after version %d are optional, and each of those needs a Feature", table.Name, migrations.MinVersion)
-		}
-	}
-}
-
-func TestManualGrantsWhatTheListNeeds(t *testing.T) {
-	t.Parallel()
-	granted := map[string]string{}
-	for _, grant := range regexp.MustCompile(`(?m)^    grant ([^;]+) on ([^;]+) to app;`).FindAllStringSubmatch(page(t, "deploying.md"), -1) {
-		for name := range strings.SplitSeq(grant[2], ",") {
-			granted[strings.TrimSpace(name)] = grant[1]
-		}
-	}
-	needed := map[string]string{}
-	for _, table := range tables.All {
-		if table.Privileges != "" {
-			needed[table.Name] = table.Privileges
-		}
-	}
-	if !maps.Equal(granted, needed) {
-		t.Errorf("the manual grants\n%q\nand the list needs\n%q", granted, needed)
 	}
 }
 
