@@ -48,14 +48,9 @@ func (a *App[Tx]) ConsumeBulk(name string, open Opener, key keyfunc.Func, handle
 
 // Pipeline is Consume for a handler that calls other services in steps, see pipeline.New.
 func (a *App[Tx]) Pipeline(name string, open Opener, key keyfunc.Func, handler pipeline.Handler[Tx], cfg *pipeline.Config) {
-	store, ok := a.store.(inbox.Store[Tx])
-	if !ok {
-		a.addConsumer(name, open, 0, nil, fmt.Errorf("the store %T is no pipeline.Store", a.store))
-		return
-	}
 	withApp := copyOf(cfg)
 	withApp.Inbox = a.inboxConfig(withApp.Inbox)
-	c, err := pipeline.New(store, name, key, handler, &withApp)
+	c, err := pipeline.New(a.store, name, key, handler, &withApp)
 	a.addConsumer(name, open, consumerUses(withApp.Inbox), c, err)
 }
 

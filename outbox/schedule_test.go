@@ -201,6 +201,3 @@ func TestScheduleRefusesBadInput(t *testing.T) {
 }
 
 func second[T any](_ T, err error) error { return err }
-
-const backToVersion8 = `drop table inbox_notices; drop table inbox_losses; drop table inbox_checkpoints; alter table inbox_schema drop column outbox_identity;
-drop table inbox_actions; drop table inbox_instances; drop table inbox_scheduled; drop table inbox_pauses; update inbox_schema set version = 7, applied = 8`

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/broker"
@@ -379,6 +380,17 @@ func TestIndirectPrivilegesOnPostgres(t *testing.T) {
 			noError(t, r.sqlStore().CheckAccess(t.Context(), tables.Operator))
 		})
 	}
+}
+
+func TestSchemaNamedAfterTheRole(t *testing.T) {
+	t.Parallel()
+	r := postgresRole(t)
+	r.owner.exec("alter schema " + tables.QuotePostgres(r.schema) + " rename to " + r.grantee)
+	defer r.owner.exec("alter schema " + r.grantee + " rename to " + tables.QuotePostgres(r.schema))
+	store, err := inboxpgx.New(pgtest.DB{URL: r.url}.Pool(t, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["search_path"] = `none, "$user"` }))
+	noError(t, err)
+	r.repair(store.CheckAccess(t.Context(), tables.Service))
+	noError(t, store.CheckAccess(t.Context(), tables.Service))
 }
 
 // Citus replaces an identity column with such a default.

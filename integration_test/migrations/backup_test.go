@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -45,8 +46,8 @@ func TestMigrationDuringABackup(t *testing.T) {
 	for len(column(t, conn, waiting)) == 0 && starting.Err() == nil {
 		<-time.After(10 * time.Millisecond)
 	}
-	if err := instance().Check(starting); err != nil {
-		t.Errorf("a process cannot start while the migration waits: %v", err)
+	if err := instance().Check(starting); !errors.Is(err, inbox.ErrSchemaVersion) {
+		t.Errorf("a process cannot read the version while the migration waits: %v", err)
 	}
 	if err := errors.Join(backup.Rollback(), <-migrated); err != nil {
 		t.Fatal(err)

@@ -2,6 +2,7 @@ package migrations_test
 
 import (
 	"database/sql"
+	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/pressly/goose/v3"
 
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -132,7 +134,7 @@ func TestOutboxMigrationIsAdditive(t *testing.T) {
 			if _, err := p.DownTo(t.Context(), 7); err != nil {
 				t.Fatal(err)
 			}
-			if err := d.instance().Check(t.Context()); err != nil || slices.Contains(d.tables(t, d.db), "inbox_outbox") {
+			if err := d.instance().Check(t.Context()); !errors.Is(err, inbox.ErrSchemaVersion) || slices.Contains(d.tables(t, d.db), "inbox_outbox") {
 				t.Errorf("back at version 7: %v, tables %q", err, d.tables(t, d.db))
 			}
 		}

@@ -19,8 +19,8 @@ import (
 
 const (
 	checkNoCheckpoint = "The database has no checkpoint for these partitions, although the group's offsets were committed with one. " +
-		"Nothing is lost if the offsets were copied with their metadata from another group, " +
-		"if a move left only inbox_checkpoints behind, or if you have emptied the tables on purpose. " +
+		"Nothing is lost if the offsets were copied with their metadata from another group, if migration 12 was undone and " +
+		"repeated, if a move left only inbox_checkpoints behind, or if you have emptied the tables on purpose. " +
 		"But after a restore or a failover, have the messages since the backup delivered again, which repeats their external effects."
 	checkOtherIdentity = "The group's offsets are ahead of the checkpoints, and were committed for a database with another identity, " +
 		"as when a dump is loaded without its row of inbox_schema. The consumer has not rewound. Nothing is lost if you have " +

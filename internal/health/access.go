@@ -21,8 +21,10 @@ const (
 	// accessInterval is the time between two checks after a rejection.
 	accessInterval = 2 * time.Second
 	accessTimeout  = 10 * time.Second
+)
 
-	// PrivilegesCode and OutboxPrivilegesCode are the codes of the findings about missing privileges.
+// The codes of the findings about missing privileges.
+const (
 	PrivilegesCode       = "privileges"
 	OutboxPrivilegesCode = "outbox_privileges"
 )

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -45,10 +44,12 @@ func (s *Store) checkAccess(ctx context.Context, uses tables.Use) error {
 	return err
 }
 
-// selectPrivileges describes the tables $2 in the schemas $1. It reads the catalog by oid, which needs no usage of a schema.
+// selectPrivileges describes the tables $2 in the schema $1, or else in those of search_path. It splits that path with the
+// pattern $3 and reads the catalog by oid, because the server's own lookup hides the schemas that the role may not use.
+//
 // The server's functions know about membership, PUBLIC, ownership and superusers. A privilege on every column is as
 // good as one on the table. An identity column needs no privilege on its sequence, but the default that replaces it on Citus does.
-const selectPrivileges = `select n.nspname::text, c.relname::text, has_schema_privilege(n.oid, 'usage'),
+const selectPrivileges = `select current_user::text, n.nspname::text, c.relname::text, has_schema_privilege(n.oid, 'usage'),
   (select coalesce(sum(p.bit), 0)::integer from (values ('select', 1), ('insert', 2), ('update', 4), ('delete', 8)) as p (name, bit)
     where case when has_table_privilege(c.oid, p.name) then true when p.name = 'delete' then false
       else (select bool_and(has_column_privilege(c.oid, a.attnum, p.name)) from pg_attribute as a
@@ -56,10 +57,15 @@ const selectPrivileges = `select n.nspname::text, c.relname::text, has_schema_pr
   coalesce((select min(q.relname::text) from pg_depend as d join pg_class as q on q.oid = d.objid
     where d.refclassid = 'pg_class'::regclass and d.refobjid = c.oid and d.classid = 'pg_class'::regclass and d.deptype = 'a'
       and case when q.relkind = 'S' then not has_sequence_privilege(q.oid, 'usage, update') else false end), '')
-from {list $1 name text} as s
-join pg_namespace as n on n.nspname = s.name::name
+from (select $1::text, 0 where $1::text <> ''
+  union all select coalesce(replace(m.part[1], '""', '"'), lower(m.part[2])), m.n
+  from regexp_matches(current_setting('search_path'), $3::text, 'g') with ordinality as m (part, n) where $1::text = '') as s (name, n)
+join pg_namespace as n on n.nspname = case s.name when chr(36) || 'user' then current_user else s.name::name end
 join pg_class as c on c.relnamespace = n.oid and c.relname = any (string_to_array($2::text, ',')::name[])
-order by 3 desc, s.n`
+order by 4 desc, s.n`
+
+// pathElement matches a quoted or a plain name in search_path.
+const pathElement = `"((?:[^"]|"")*)"|([^\s,]+)`
 
 // tableAccess is a row of selectPrivileges.
 type tableAccess struct {
@@ -71,16 +77,11 @@ type tableAccess struct {
 
 // readPrivileges asks PostgreSQL's catalog, so no rejected statement goes into the server's log.
 func (d *Dialect) readPrivileges(ctx context.Context, run Runner, uses tables.Use) (*driver.PrivilegeError, error) {
-	var role, path string
-	if err := run(ctx, statement(`select current_user::text, current_setting('search_path')`).Scan(&role, &path)); err != nil {
-		return nil, err
-	}
-	schemas := []string{d.schema}
-	if d.schema == "" {
-		schemas = schemasOf(path, role)
-	}
-	query := statement(selectPrivileges, TextList(schemas), strings.Join(tables.Names(nil), ","))
-	found, err := Query(ctx, run, query, func(a *tableAccess) []any { return []any{&a.schema, &a.table, &a.isUsable, &a.granted, &a.sequence} })
+	var role string
+	query := statement(selectPrivileges, d.schema, strings.Join(tables.Names(nil), ","), pathElement)
+	found, err := Query(ctx, run, query, func(a *tableAccess) []any {
+		return []any{&role, &a.schema, &a.table, &a.isUsable, &a.granted, &a.sequence}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -109,30 +110,6 @@ func (d *Dialect) readPrivileges(ctx context.Context, run Runner, uses tables.Us
 		}
 	}
 	return denied, nil
-}
-
-var pathElement = regexp.MustCompile(`"((?:[^"]|"")*)"|[^\s,]+`)
-
-// schemasOf returns the names in a search_path. The server's own list omits the schemas that the role may not use.
-func schemasOf(path, role string) (schemas []string) {
-	for _, match := range pathElement.FindAllStringSubmatch(path, -1) {
-		name := strings.ReplaceAll(match[1], `""`, `"`)
-		if match[0][0] != '"' {
-			name = strings.Map(lowerASCII, match[0])
-		}
-		if name == "$user" {
-			name = role
-		}
-		schemas = append(schemas, name)
-	}
-	return schemas
-}
-
-func lowerASCII(r rune) rune {
-	if 'A' <= r && r <= 'Z' {
-		return r + 'a' - 'A'
-	}
-	return r
 }
 
 // probePrivileges lets MySQL judge statements that it does not run. Its catalog would not show what comes from a
