@@ -21,8 +21,8 @@ discarded, are left out. The command changes nothing, and reads all stored actio
 
 ` + undoneFileNote + `
 
-A key is listed for as long after its undo as the consumer keeps keys, and only if the undo's
-role could write inbox_actions. The exit code is 3 if there is no such key.`
+A key is listed for as long after its undo as the consumer keeps keys.
+The exit code is 3 if there is no such key.`
 
 const undoneFileNote = `The undo has deleted the messages' positions, so the replay derives the keys, and takes the first
 message of each. Pass it the consumer's --tenant, and a range if older events had the same keys.

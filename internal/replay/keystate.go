@@ -48,12 +48,12 @@ var keyStateMeanings = map[keyState]string{
 	handledAgain: "handled again since the plan",
 	erased:       "erased, so the message must not run again",
 	purged:       "purged. If the writes are reverted and the message has not run since, replay with --run-outside-window",
-	unrecorded: "gone within the window, but no undo is on record. An undo leaves none if its role lacks insert, update or delete on inbox_actions. " +
+	unrecorded: "gone within the window, but no undo is on record. Its row in inbox_actions may have expired, or an Admin without a user has made it. " +
 		"If you have undone these keys and nobody has erased them, replay with --run-outside-window",
 	unfinished:    "the pipeline is unfinished",
 	undoneLongAgo: "undone before the window, so the inbox cannot tell whether the message has run again. Check your data",
 	byOtherPlan:   "undone by another plan. DO NOT REVERT these keys, but plan again. If you have reverted them, restore their writes or repair them with a plan that begins after that undo",
-	changed:       "handled later than the line says, but no undo is on record. If the file was edited, plan again. If the undo's role may not write inbox_actions, the message has run again",
+	changed:       "handled later than the line says, but no undo is on record. If the file was edited, plan again. If an undo has left no record, the message has run again",
 	repaired:      `undone and handled again since --handled-from. To repair that run too, begin the period after the undo, which "ackafter actions" shows`,
 	corrected:     "an operator has corrected the body, and the source has only the original",
 	notInSource:   "the message was not found in this source and range",
