@@ -16,14 +16,14 @@ import (
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// ErrGroupActive is returned by Group.Move if the group has members, which would overwrite the new
+// ErrGroupActive is returned by a move of a group's offsets if the group has members, which would overwrite the new
 // offsets with their own.
 var ErrGroupActive = errors.New("the consumer group has active members")
 
-// Group reads and moves a consumer group's offsets for one topic, without joining the group. It is for
+// groupOffsets reads and moves a consumer group's offsets for one topic, without joining the group. It is for
 // tools. Create it with OpenGroup. Its methods may be called concurrently. They obey their contexts,
 // limit each request to Config.RequestTimeout, and do not retry.
-type Group struct {
+type groupOffsets struct {
 	name, topic string
 	cfg         *Config
 	dialer      *wire.Dialer
@@ -31,30 +31,11 @@ type Group struct {
 	coordinator *coordinator
 }
 
-// GroupMember is a process that is in a group.
-type GroupMember struct {
-	// ID is the coordinator's, ClientID the client's own name, Host its address.
-	ID, ClientID, Host string
-}
-
-// GroupOffset is a group's position in a partition.
-type GroupOffset struct {
-	Partition int32
-	// Committed is the next offset to be handled; -1 when the group has none.
-	Committed int64
-	// Start and End are those of the log.
-	Start, End int64
-	// Place is the offset of the requested Bound, from Start to End.
-	Place int64
-	// Gone is the number of offsets from the Bound to Start, which are no longer in the log.
-	Gone int64
-}
-
-// OpenGroup checks that the topic exists and that the group's coordinator is reachable. The group need
+// OpenGroup is for "ackafter replay", and may change. It checks that the topic exists and that the group's coordinator is reachable. The group need
 // not exist. brokers, group and the errors are as for Open. Of cfg it uses ClientID, TLS, SASL, Dial,
 // the timeouts, MaxBackoff and Logger. While no broker is reachable, it logs the failures and retries
 // until ctx is canceled. The caller must close the Group.
-func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *Config) (*Group, error) {
+func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *Config) (consume.Group, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
 		return nil, err
@@ -66,7 +47,7 @@ func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	g := &Group{name: group, topic: topic, cfg: cfg, dialer: wire.NewDialer(cfg.wire())}
+	g := &groupOffsets{name: group, topic: topic, cfg: cfg, dialer: wire.NewDialer(cfg.wire())}
 	g.cluster = newCluster(g.dialer, brokers, []string{topic})
 	g.coordinator = newCoordinator(g.cluster, group)
 	err = retryOpen(ctx, cfg.Logger.With("group", group), brokers, cfg.MaxBackoff, func(ctx context.Context, settled bool) error {
@@ -84,11 +65,11 @@ func OpenGroup(ctx context.Context, brokers []string, group, topic string, cfg *
 }
 
 // Close ends the connections.
-func (g *Group) Close() { g.dialer.Close() }
+func (g *groupOffsets) Close() { g.dialer.Close() }
 
 // Members returns the group's members, or none if the group is empty or does not exist. It fails with
 // ErrForbidden, or if the coordinator is unreachable.
-func (g *Group) Members(ctx context.Context) ([]GroupMember, error) {
+func (g *groupOffsets) Members(ctx context.Context) ([]consume.GroupMember, error) {
 	members, err := g.describe(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: describe the group: %w", err)
@@ -96,7 +77,7 @@ func (g *Group) Members(ctx context.Context) ([]GroupMember, error) {
 	return members, nil
 }
 
-func (g *Group) describe(ctx context.Context) ([]GroupMember, error) {
+func (g *groupOffsets) describe(ctx context.Context) ([]consume.GroupMember, error) {
 	group, err := g.coordinator.describe(ctx)
 	switch {
 	case errors.Is(err, kafkago.GroupAuthorizationFailed):
@@ -104,18 +85,18 @@ func (g *Group) describe(ctx context.Context) ([]GroupMember, error) {
 	case err != nil:
 		return nil, fmt.Errorf("group %q: %w", g.name, err)
 	}
-	var members []GroupMember
+	var members []consume.GroupMember
 	for _, m := range group.Members {
-		members = append(members, GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
+		members = append(members, consume.GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: strings.TrimPrefix(m.ClientHost, "/")})
 	}
 	return members, nil
 }
 
 // Offsets returns, for each of the partitions (none: all), the group's offset, the bounds of the log and
 // the offset of to. It fails with ErrNoPartition or ErrForbidden, or if a broker is unreachable.
-func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]GroupOffset, error) {
-	span := &Span{Partitions: partitions, From: to}
-	if err := span.validate(); err != nil {
+func (g *groupOffsets) Offsets(ctx context.Context, to consume.Bound, partitions ...int32) ([]consume.GroupOffset, error) {
+	span := &consume.Span{Partitions: partitions, From: to}
+	if err := validateSpan(span); err != nil {
 		return nil, err
 	}
 	now := time.Now()
@@ -123,11 +104,11 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 	if err != nil {
 		return nil, fmt.Errorf("kafka: offsets of the group: %w", err)
 	}
-	tps, err := span.of(g.topic, m)
+	tps, err := selectedPartitions(span, g.topic, m)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: offsets of the group: %w", err)
 	}
-	ends, err := span.ends(ctx, g.cluster, tps, ReadUncommitted, now)
+	ends, err := spanEnds(ctx, span, g.cluster, tps, ReadUncommitted, now)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: offsets of the group: %w", err)
 	}
@@ -139,14 +120,14 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 	case err != nil:
 		return nil, fmt.Errorf("kafka: offsets of the group: %w", err)
 	}
-	offsets := make([]GroupOffset, len(tps))
+	offsets := make([]consume.GroupOffset, len(tps))
 	for i, tp := range tps {
 		e := ends[tp]
 		at := int64(-1)
 		if c, ok := committed[tp]; ok {
 			at = c.offset
 		}
-		offsets[i] = GroupOffset{Partition: tp.ID, Committed: at, Start: e.first, End: e.end, Place: e.from, Gone: e.gone}
+		offsets[i] = consume.GroupOffset{Partition: tp.ID, Committed: at, Start: e.first, End: e.end, Place: e.from, Gone: e.gone}
 	}
 	return offsets, nil
 }
@@ -157,7 +138,7 @@ func (g *Group) Offsets(ctx context.Context, to Bound, partitions ...int32) ([]G
 // While the group has members, it returns ErrGroupActive and moves nothing. The broker enforces this
 // too, so no member can join in between. It may also return ErrForbidden. If a broker is unreachable or
 // does not respond, it is unknown which offsets were moved.
-func (g *Group) Move(ctx context.Context, offsets map[int32]int64) error {
+func (g *groupOffsets) Move(ctx context.Context, offsets map[int32]int64) error {
 	if len(offsets) == 0 {
 		return nil
 	}
@@ -179,7 +160,7 @@ func (g *Group) Move(ctx context.Context, offsets map[int32]int64) error {
 }
 
 // commit writes offsets without a membership, which brokers allow only for an empty group.
-func (g *Group) commit(ctx context.Context, offsets map[int32]int64, note string) error {
+func (g *groupOffsets) commit(ctx context.Context, offsets map[int32]int64, note string) error {
 	const nobody, unknownEpoch, broker = -1, -1, -1
 	topic := offsetcommit.RequestTopic{Name: g.topic}
 	for id, offset := range offsets {

@@ -18,18 +18,18 @@ import (
 	"github.com/ackafter/ackafter/internal/retry"
 )
 
-// Range reads part of a topic without a consumer group, so it commits nothing and does not affect
+// topicRange reads part of a topic without a consumer group, so it commits nothing and does not affect
 // consumers. It implements broker.Range. It reads one partition after another, each in offset order, and
 // returns the same ids, sources, positions and contents as a Source. Create it with OpenRange.
 //
 // It does not return records that compaction or retention has removed. Depending on Config.Isolation, it
 // also skips aborted transactions and those that were open at OpenRange.
-type Range struct {
+type topicRange struct {
 	topic   string
 	cfg     *Config
 	dialer  *wire.Dialer
 	cluster *cluster
-	parts   []RangePart
+	parts   []consume.RangePart
 
 	done, total atomic.Int64
 
@@ -50,22 +50,11 @@ type Range struct {
 	closeOnce sync.Once
 }
 
-var _ broker.Range = (*Range)(nil)
-
-// RangePart is what a Range reads of one partition.
-type RangePart struct {
-	Partition int32
-	// From is the first offset, To the one after the last.
-	From, To int64
-	// Gone is the number of the span's offsets that are before the start of the log.
-	Gone int64
-}
-
-// ErrNoPartition is returned by OpenRange, and by the methods of Group, when a Span names a
+// ErrNoPartition is returned by OpenRange, and by the methods of a group, when the caller names a
 // partition that the topic does not have.
 var ErrNoPartition = errors.New("partition does not exist")
 
-// OpenRange resolves the span to offsets and returns a Range that reads them. brokers are as for Open. A
+// OpenRange is for "ackafter replay", and may change. It resolves the span to offsets and returns a Range that reads them. brokers are as for Open. A
 // nil span means the whole topic.
 //
 // Of cfg it uses ClientID, TLS, SASL, Dial, the timeouts, MaxBackoff, Isolation, Framing,
@@ -75,7 +64,7 @@ var ErrNoPartition = errors.New("partition does not exist")
 // While no broker is reachable, it logs the failures and retries until ctx is canceled. It returns
 // ErrNoPartition, or the errors of Open that concern the topic. ctx applies only to OpenRange. The
 // caller must close the range.
-func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, cfg *Config) (*Range, error) {
+func OpenRange(ctx context.Context, brokers []string, topic string, span *consume.Span, cfg *Config) (consume.Range, error) {
 	brokers, err := validateBrokers(brokers)
 	if err != nil {
 		return nil, err
@@ -83,14 +72,14 @@ func OpenRange(ctx context.Context, brokers []string, topic string, span *Span, 
 	if err := validateTopic(topic); err != nil {
 		return nil, err
 	}
-	if err := span.validate(); err != nil {
+	if err := validateSpan(span); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	r := &Range{
+	r := &topicRange{
 		topic: topic, cfg: cfg, lock: make(chan struct{}, 1), next: -1,
 		dialer: wire.NewDialer(cfg.wire()),
 		size:   fetchSize{most: cfg.FetchBytes, share: cfg.BufferBytes, expand: guessExpand},
@@ -118,17 +107,17 @@ func (c *Config) wire() wire.Options {
 }
 
 // find resolves the span to offsets.
-func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
+func (r *topicRange) find(ctx context.Context, span *consume.Span, settled bool) error {
 	now := time.Now()
 	m, err := r.cluster.checkTopics(ctx, settled)
 	if err != nil {
 		return err
 	}
-	tps, err := span.of(r.topic, m)
+	tps, err := selectedPartitions(span, r.topic, m)
 	if err != nil {
 		return err
 	}
-	ends, err := span.ends(ctx, r.cluster, tps, r.cfg.Isolation, now)
+	ends, err := spanEnds(ctx, span, r.cluster, tps, r.cfg.Isolation, now)
 	switch {
 	case errors.Is(err, kafkago.TopicAuthorizationFailed):
 		return fmt.Errorf("topic %q: %w to read: %w", r.topic, ErrForbidden, err)
@@ -139,7 +128,7 @@ func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
 	total := int64(0)
 	for _, tp := range tps {
 		e := ends[tp]
-		r.parts = append(r.parts, RangePart{Partition: tp.ID, From: e.from, To: e.to, Gone: e.gone})
+		r.parts = append(r.parts, consume.RangePart{Partition: tp.ID, From: e.from, To: e.to, Gone: e.gone})
 		total += e.to - e.from
 	}
 	r.total.Store(total)
@@ -147,16 +136,16 @@ func (r *Range) find(ctx context.Context, span *Span, settled bool) error {
 }
 
 // Parts returns the range of each partition, ordered by partition.
-func (r *Range) Parts() []RangePart { return append([]RangePart(nil), r.parts...) }
+func (r *topicRange) Parts() []consume.RangePart { return append([]consume.RangePart(nil), r.parts...) }
 
 // Progress implements broker.Range. It counts offsets, of which there may be more than
 // records.
-func (r *Range) Progress() (done, total int64) { return r.done.Load(), r.total.Load() }
+func (r *topicRange) Progress() (done, total int64) { return r.done.Load(), r.total.Load() }
 
 // Receive implements broker.Range. It returns io.EOF after the last record of the last partition, and
 // retries while a leader is unreachable. Other errors are ctx's, broker.ErrClosed, ErrNoTopic if the
 // topic was deleted, ErrForbidden if the permission was revoked, and a rejected login.
-func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
+func (r *topicRange) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	if limit < 1 {
 		return nil, fmt.Errorf("kafka: receive: limit is %d, must be at least 1", limit)
 	}
@@ -200,7 +189,7 @@ func (r *Range) Receive(ctx context.Context, limit int) ([]*broker.Delivery, err
 
 // final returns the error that ends Receive, or nil if err is temporary. lasts is how long the failures
 // have lasted.
-func (r *Range) final(err error, lasts time.Duration) error {
+func (r *topicRange) final(err error, lasts time.Duration) error {
 	switch {
 	case errors.Is(err, kafkago.UnknownTopicOrPartition) && lasts > consume.NewTopicGrace:
 		return fmt.Errorf("%w: %q: %w", ErrNoTopic, r.topic, err)
@@ -219,7 +208,7 @@ var errShrunk = errors.New("the log ends before the range does: the topic was re
 var neverLost = context.Background()
 
 // take delivers up to limit fetched records.
-func (r *Range) take(limit int) []*broker.Delivery {
+func (r *topicRange) take(limit int) []*broker.Delivery {
 	n := min(limit, len(r.pending))
 	ds := make([]*broker.Delivery, n)
 	part := &r.parts[r.at]
@@ -237,7 +226,7 @@ func (r *Range) take(limit int) []*broker.Delivery {
 }
 
 // account advances the progress to the first undelivered offset.
-func (r *Range) account() {
+func (r *topicRange) account() {
 	at := min(r.next, r.parts[r.at].To)
 	if len(r.pending) > 0 {
 		at = r.pending[0].Position.Offset
@@ -255,7 +244,7 @@ var errRangeEnd = errors.New("end of the range")
 const maxEmptyResponses = 3
 
 // step fetches once, or moves to the next partition.
-func (r *Range) step(ctx context.Context) error {
+func (r *topicRange) step(ctx context.Context) error {
 	if r.at == len(r.parts) {
 		return errRangeEnd
 	}
@@ -297,7 +286,7 @@ func (r *Range) step(ctx context.Context) error {
 }
 
 // keep buffers the fetched records for Receive.
-func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
+func (r *topicRange) keep(res *wire.FetchResult, part *consume.RangePart) {
 	name := consume.PartitionLane(r.topic, part.Partition)
 	for i := range res.Records {
 		rec := &res.Records[i]
@@ -327,7 +316,7 @@ func (r *Range) keep(res *wire.FetchResult, part *RangePart) {
 
 // outOfRange skips to the current start of the log, whose oldest records may have been deleted
 // meanwhile.
-func (r *Range) outOfRange(ctx context.Context, conn *wire.Conn, part *RangePart) error {
+func (r *topicRange) outOfRange(ctx context.Context, conn *wire.Conn, part *consume.RangePart) error {
 	tp := topicPartition{Topic: r.topic, ID: part.Partition}
 	first, err := listOffsets(ctx, conn, []topicPartition{tp}, earliest, r.cfg.Isolation)
 	if err != nil {
@@ -344,7 +333,7 @@ func (r *Range) outOfRange(ctx context.Context, conn *wire.Conn, part *RangePart
 }
 
 // connect returns the connection to the partition's leader.
-func (r *Range) connect(ctx context.Context) (*wire.Conn, error) {
+func (r *topicRange) connect(ctx context.Context) (*wire.Conn, error) {
 	if r.conn != nil {
 		return r.conn, nil
 	}
@@ -356,7 +345,7 @@ func (r *Range) connect(ctx context.Context) (*wire.Conn, error) {
 	return r.conn, err
 }
 
-func (r *Range) disconnect() {
+func (r *topicRange) disconnect() {
 	if r.conn != nil {
 		r.conn.Close()
 		r.conn = nil
@@ -364,7 +353,7 @@ func (r *Range) disconnect() {
 }
 
 // Close implements broker.Source. It returns at once, because there is nothing to settle.
-func (r *Range) Close(context.Context) error {
+func (r *topicRange) Close(context.Context) error {
 	r.closeOnce.Do(func() {
 		r.stop()
 		<-r.lock // Receive has ended.

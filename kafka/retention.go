@@ -15,7 +15,7 @@ import (
 
 var (
 	_ broker.Keeper = (*Source)(nil)
-	_ broker.Keeper = (*Range)(nil)
+	_ broker.Keeper = (*topicRange)(nil)
 )
 
 // resourceOfTopic is the resource type of a topic in DescribeConfigs.
@@ -29,7 +29,7 @@ func (s *Source) Keeps(ctx context.Context) (time.Duration, error) {
 }
 
 // Keeps implements broker.Keeper as Source.Keeps does.
-func (r *Range) Keeps(ctx context.Context) (time.Duration, error) {
+func (r *topicRange) Keeps(ctx context.Context) (time.Duration, error) {
 	return r.cluster.keeps(ctx)
 }
 

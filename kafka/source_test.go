@@ -49,7 +49,7 @@ func TestMoveUnderALateMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer g.Close()
-	if err := g.commit(t.Context(), map[int32]int64{0: 3}, ""); !errors.Is(err, ErrGroupActive) {
+	if err := g.(*groupOffsets).commit(t.Context(), map[int32]int64{0: 3}, ""); !errors.Is(err, ErrGroupActive) {
 		t.Errorf("moved under a member: %v", err)
 	}
 }

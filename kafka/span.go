@@ -6,33 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/kafka/wire"
 )
 
-// Span selects part of a topic. A nil *Span selects all of it.
-type Span struct {
-	// Partitions lists the partitions to read. Empty: all. One that the topic does not have is an error.
-	Partitions []int32
-
-	// From is where each partition begins. Zero: at its oldest record.
-	From Bound
-
-	// To is where each partition ends, exclusive. Zero: at the end of the log when it is opened. Records
-	// written after that are never included.
-	To Bound
-}
-
-// Bound is a position in each partition of a topic. The zero value means no bound.
-type Bound struct {
-	// Time selects the first record with that timestamp or a later one, or else the end of the log. Kafka
-	// compares the stored timestamps in milliseconds. If producers set them, they may be out of order.
-	Time time.Time
-
-	// Offsets maps partitions to offsets, and takes precedence over Time. A negative offset is an error.
-	Offsets map[int32]int64
-}
-
-func (s *Span) validate() error {
+func validateSpan(s *consume.Span) error {
 	if s == nil {
 		return nil
 	}
@@ -41,7 +19,7 @@ func (s *Span) validate() error {
 			return fmt.Errorf("kafka: open: partitions[%d] is %d: must not be negative or repeated", i, p)
 		}
 	}
-	for _, b := range []Bound{s.From, s.To} {
+	for _, b := range []consume.Bound{s.From, s.To} {
 		for p, offset := range b.Offsets {
 			if offset < 0 {
 				return fmt.Errorf("kafka: open: offset %d of partition %d: must not be negative", offset, p)
@@ -54,8 +32,8 @@ func (s *Span) validate() error {
 	return nil
 }
 
-// of returns the selected partitions of a topic, in ascending order.
-func (s *Span) of(topic string, m *wire.Metadata) ([]topicPartition, error) {
+// selectedPartitions returns the selected partitions of a topic, in ascending order.
+func selectedPartitions(s *consume.Span, topic string, m *wire.Metadata) ([]topicPartition, error) {
 	leaders := m.Topics[topic].Leaders
 	var tps []topicPartition
 	if s != nil && len(s.Partitions) > 0 {
@@ -69,7 +47,7 @@ func (s *Span) of(topic string, m *wire.Metadata) ([]topicPartition, error) {
 	}
 	asked := slices.Clone(tps)
 	if s != nil {
-		for _, b := range []Bound{s.From, s.To} {
+		for _, b := range []consume.Bound{s.From, s.To} {
 			for id := range b.Offsets {
 				asked = append(asked, topicPartition{Topic: topic, ID: id})
 			}
@@ -91,10 +69,10 @@ type logEnds struct {
 	gone       int64 // how many offsets of the span are before the first
 }
 
-// ends asks the leaders where the span begins and ends.
-func (s *Span) ends(ctx context.Context, c *cluster, tps []topicPartition, isolation Isolation, stale time.Time) (map[topicPartition]logEnds, error) {
+// spanEnds asks the leaders where the span begins and ends.
+func spanEnds(ctx context.Context, s *consume.Span, c *cluster, tps []topicPartition, isolation Isolation, stale time.Time) (map[topicPartition]logEnds, error) {
 	if s == nil {
-		s = &Span{}
+		s = &consume.Span{}
 	}
 	byLeader := map[string][]topicPartition{}
 	for _, tp := range tps {
@@ -106,15 +84,15 @@ func (s *Span) ends(ctx context.Context, c *cluster, tps []topicPartition, isola
 	}
 	all := make(map[topicPartition]logEnds, len(tps))
 	for address, led := range byLeader {
-		if err := s.endsAt(ctx, c, address, led, isolation, all); err != nil {
+		if err := spanEndsAt(ctx, s, c, address, led, isolation, all); err != nil {
 			return nil, err
 		}
 	}
 	return all, nil
 }
 
-// endsAt is ends for the partitions of one leader.
-func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []topicPartition, isolation Isolation, all map[topicPartition]logEnds) error {
+// spanEndsAt is ends for the partitions of one leader.
+func spanEndsAt(ctx context.Context, s *consume.Span, c *cluster, address string, tps []topicPartition, isolation Isolation, all map[topicPartition]logEnds) error {
 	conn, err := c.dialer.Connect(ctx, address)
 	if err != nil {
 		return err
@@ -132,7 +110,7 @@ func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []top
 		return err
 	}
 	places := make([]map[topicPartition]int64, 2)
-	for i, b := range []Bound{s.From, s.To} {
+	for i, b := range []consume.Bound{s.From, s.To} {
 		if !b.Time.IsZero() {
 			if places[i], err = ask(b.Time.UnixMilli()); err != nil {
 				return err
@@ -141,8 +119,8 @@ func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []top
 	}
 	for _, tp := range tps {
 		e := logEnds{first: first[tp], end: end[tp]}
-		e.from = min(s.From.place(tp, places[0], e.end, e.first), e.end)
-		e.to = min(s.To.place(tp, places[1], e.end, e.end), e.end)
+		e.from = min(placeBound(s.From, tp, places[0], e.end, e.first), e.end)
+		e.to = min(placeBound(s.To, tp, places[1], e.end, e.end), e.end)
 		if e.from < e.first {
 			e.gone = min(e.first, e.to) - e.from
 			e.from = e.first
@@ -153,9 +131,9 @@ func (s *Span) endsAt(ctx context.Context, c *cluster, address string, tps []top
 	return nil
 }
 
-// place returns the bound's offset in a partition. found has the broker's offsets for b.Time, end is the
+// placeBound returns the bound's offset in a partition. found has the broker's offsets for b.Time, end is the
 // end of the log, and none is the result if the bound is not set.
-func (b *Bound) place(tp topicPartition, found map[topicPartition]int64, end, none int64) int64 {
+func placeBound(b consume.Bound, tp topicPartition, found map[topicPartition]int64, end, none int64) int64 {
 	if offset, ok := b.Offsets[tp.ID]; ok {
 		return offset
 	}

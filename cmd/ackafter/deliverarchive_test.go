@@ -18,6 +18,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -77,7 +78,7 @@ func deliverFromDump(t *testing.T, term *terminal) {
 	noError(t, err)
 	defer group.Close()
 	for committed := int64(0); committed < 1; retry.Sleep(t.Context(), 20*time.Millisecond) {
-		offsets, err := group.Offsets(t.Context(), kafka.Bound{})
+		offsets, err := group.Offsets(t.Context(), kafkaconsume.Bound{})
 		noError(t, err)
 		committed = offsets[0].Committed
 	}

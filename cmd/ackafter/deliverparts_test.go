@@ -22,6 +22,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/intake"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/kafkatest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -148,7 +149,7 @@ func TestDeliverStaysBehindGroup(t *testing.T) {
 	noError(t, err)
 	defer group.Close()
 	for committed := int64(0); committed < 1; retry.Sleep(t.Context(), 20*time.Millisecond) {
-		offsets, err := group.Offsets(t.Context(), kafka.Bound{})
+		offsets, err := group.Offsets(t.Context(), kafkaconsume.Bound{})
 		noError(t, err)
 		committed = offsets[0].Committed
 	}

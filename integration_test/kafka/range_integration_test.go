@@ -11,11 +11,12 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/kafka"
 )
 
 // openRange opens a range of the lab's topic.
-func (l *lab) openRange(span *kafka.Span) *kafka.Range {
+func (l *lab) openRange(span *kafkaconsume.Span) kafkaconsume.Range {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), 20*time.Second)
 	defer cancel()
@@ -28,7 +29,7 @@ func (l *lab) openRange(span *kafka.Span) *kafka.Range {
 }
 
 // readAll reads a range to its end and returns the positions by partition.
-func (l *lab) readAll(r *kafka.Range) (positions []int64, all []string) {
+func (l *lab) readAll(r kafkaconsume.Range) (positions []int64, all []string) {
 	l.Helper()
 	ctx, cancel := context.WithTimeout(l.Context(), 20*time.Second)
 	defer cancel()
@@ -91,8 +92,8 @@ func TestRealRangeOfShortenedLog(t *testing.T) {
 	l.numbers(0, 10)
 	l.numbers(1, 3)
 	l.deleteRecords(0, 6)
-	r := l.openRange(&kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{0: 2, 1: 1}}})
-	want := []kafka.RangePart{{Partition: 0, From: 6, To: 10, Gone: 4}, {Partition: 1, From: 1, To: 3}}
+	r := l.openRange(&kafkaconsume.Span{From: kafkaconsume.Bound{Offsets: map[int32]int64{0: 2, 1: 1}}})
+	want := []kafkaconsume.RangePart{{Partition: 0, From: 6, To: 10, Gone: 4}, {Partition: 1, From: 1, To: 3}}
 	if got := r.Parts(); !slices.Equal(got, want) {
 		t.Errorf("parts %+v, want %+v", got, want)
 	}
@@ -116,7 +117,7 @@ func TestRealRangeOfManyRecords(t *testing.T) {
 	if err := l.client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	positions, _ := l.readAll(l.openRange(&kafka.Span{From: kafka.Bound{Time: base.Add(1000 * time.Second)}, To: kafka.Bound{Time: base.Add(2500 * time.Second)}}))
+	positions, _ := l.readAll(l.openRange(&kafkaconsume.Span{From: kafkaconsume.Bound{Time: base.Add(1000 * time.Second)}, To: kafkaconsume.Bound{Time: base.Add(2500 * time.Second)}}))
 	if len(positions) != 1500 || positions[0] != 1000 || positions[1499] != 2499 {
 		t.Errorf("%d records: %v", len(positions), positions[:min(len(positions), 10)])
 	}
@@ -132,8 +133,8 @@ func TestRealMoveOffsets(t *testing.T) {
 	}
 	t.Cleanup(g.Close)
 	// A group that is not there yet.
-	offsets, err := g.Offsets(t.Context(), kafka.Bound{})
-	if err != nil || len(offsets) != 2 || offsets[0] != (kafka.GroupOffset{Committed: -1, End: 10}) {
+	offsets, err := g.Offsets(t.Context(), kafkaconsume.Bound{})
+	if err != nil || len(offsets) != 2 || offsets[0] != (kafkaconsume.GroupOffset{Committed: -1, End: 10}) {
 		t.Errorf("offsets %+v, %v", offsets, err)
 	}
 	s := l.open(l.config())

@@ -16,11 +16,12 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/kafka"
 )
 
 // openRange opens a range that is closed with the test.
-func openRange(t *testing.T, c *kfake.Cluster, span *kafka.Span, cfg *kafka.Config) *kafka.Range {
+func openRange(t *testing.T, c *kfake.Cluster, span *kafkaconsume.Span, cfg *kafka.Config) kafkaconsume.Range {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -89,18 +90,18 @@ func TestRange(t *testing.T) {
 		return all
 	}
 	for name, tc := range map[string]struct {
-		span *kafka.Span
+		span *kafkaconsume.Span
 		want []string
 	}{
 		"all":             {nil, slices.Concat(some(0, 0, 10), some(1, 0, 10))},
-		"a partition":     {&kafka.Span{Partitions: []int32{1}}, some(1, 0, 10)},
-		"an empty one":    {&kafka.Span{Partitions: []int32{2}}, nil},
-		"offsets":         {&kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{0: 7}}, To: kafka.Bound{Offsets: map[int32]int64{1: 2}}}, slices.Concat(some(0, 7, 10), some(1, 0, 2))},
-		"times":           {&kafka.Span{From: kafka.Bound{Time: base.Add(3 * time.Minute)}, To: kafka.Bound{Time: base.Add(5*time.Minute + time.Second)}}, slices.Concat(some(0, 3, 6), some(1, 3, 6))},
-		"offset and time": {&kafka.Span{From: kafka.Bound{Time: base.Add(8 * time.Minute), Offsets: map[int32]int64{1: 9}}}, slices.Concat(some(0, 8, 10), some(1, 9, 10))},
-		"the future":      {&kafka.Span{From: kafka.Bound{Time: base.Add(time.Hour)}}, nil},
-		"beyond the end":  {&kafka.Span{Partitions: []int32{0}, From: kafka.Bound{Offsets: map[int32]int64{0: 99}}, To: kafka.Bound{Offsets: map[int32]int64{0: 999}}}, nil},
-		"backwards":       {&kafka.Span{Partitions: []int32{0}, From: kafka.Bound{Offsets: map[int32]int64{0: 5}}, To: kafka.Bound{Offsets: map[int32]int64{0: 3}}}, nil},
+		"a partition":     {&kafkaconsume.Span{Partitions: []int32{1}}, some(1, 0, 10)},
+		"an empty one":    {&kafkaconsume.Span{Partitions: []int32{2}}, nil},
+		"offsets":         {&kafkaconsume.Span{From: kafkaconsume.Bound{Offsets: map[int32]int64{0: 7}}, To: kafkaconsume.Bound{Offsets: map[int32]int64{1: 2}}}, slices.Concat(some(0, 7, 10), some(1, 0, 2))},
+		"times":           {&kafkaconsume.Span{From: kafkaconsume.Bound{Time: base.Add(3 * time.Minute)}, To: kafkaconsume.Bound{Time: base.Add(5*time.Minute + time.Second)}}, slices.Concat(some(0, 3, 6), some(1, 3, 6))},
+		"offset and time": {&kafkaconsume.Span{From: kafkaconsume.Bound{Time: base.Add(8 * time.Minute), Offsets: map[int32]int64{1: 9}}}, slices.Concat(some(0, 8, 10), some(1, 9, 10))},
+		"the future":      {&kafkaconsume.Span{From: kafkaconsume.Bound{Time: base.Add(time.Hour)}}, nil},
+		"beyond the end":  {&kafkaconsume.Span{Partitions: []int32{0}, From: kafkaconsume.Bound{Offsets: map[int32]int64{0: 99}}, To: kafkaconsume.Bound{Offsets: map[int32]int64{0: 999}}}, nil},
+		"backwards":       {&kafkaconsume.Span{Partitions: []int32{0}, From: kafkaconsume.Bound{Offsets: map[int32]int64{0: 5}}, To: kafkaconsume.Bound{Offsets: map[int32]int64{0: 3}}}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -170,14 +171,14 @@ func TestRangeErrors(t *testing.T) {
 	produce(t, producer(t, c), numbered("orders", 0, 5)...)
 	for name, tc := range map[string]struct {
 		topic string
-		span  *kafka.Span
+		span  *kafkaconsume.Span
 		want  error
 	}{
-		"no partition":          {"orders", &kafka.Span{Partitions: []int32{4}}, kafka.ErrNoPartition},
-		"offset of none":        {"orders", &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{4: 1}}}, kafka.ErrNoPartition},
-		"negative offset":       {"orders", &kafka.Span{To: kafka.Bound{Offsets: map[int32]int64{0: -1}}}, nil},
-		"twice":                 {"orders", &kafka.Span{Partitions: []int32{0, 0}}, nil},
-		"offset of another one": {"orders", &kafka.Span{Partitions: []int32{0}, From: kafka.Bound{Offsets: map[int32]int64{1: 1}}}, nil},
+		"no partition":          {"orders", &kafkaconsume.Span{Partitions: []int32{4}}, kafka.ErrNoPartition},
+		"offset of none":        {"orders", &kafkaconsume.Span{From: kafkaconsume.Bound{Offsets: map[int32]int64{4: 1}}}, kafka.ErrNoPartition},
+		"negative offset":       {"orders", &kafkaconsume.Span{To: kafkaconsume.Bound{Offsets: map[int32]int64{0: -1}}}, nil},
+		"twice":                 {"orders", &kafkaconsume.Span{Partitions: []int32{0, 0}}, nil},
+		"offset of another one": {"orders", &kafkaconsume.Span{Partitions: []int32{0}, From: kafkaconsume.Bound{Offsets: map[int32]int64{1: 1}}}, nil},
 		"bad name":              {"or ders", nil, nil},
 		"no topic":              {"payments", nil, kafka.ErrNoTopic},
 	} {
@@ -240,7 +241,7 @@ func TestGroupOffsets(t *testing.T) {
 		r.Timestamp = base.Add(time.Duration(i) * time.Minute)
 		produce(t, cl, r)
 	}
-	open := func(name string) *kafka.Group {
+	open := func(name string) kafkaconsume.Group {
 		g, err := kafka.OpenGroup(t.Context(), c.ListenAddrs(), name, "orders", quick(t))
 		if err != nil {
 			t.Fatal(err)
@@ -270,8 +271,8 @@ func TestGroupOffsets(t *testing.T) {
 		members, err := g.Members(t.Context())
 		return err == nil && len(members) == 0
 	})
-	offsets, err := g.Offsets(t.Context(), kafka.Bound{Time: base.Add(4 * time.Minute)})
-	want := []kafka.GroupOffset{{Partition: 0, Committed: 10, Start: 0, End: 10, Place: 4}, {Partition: 1, Committed: offsets[1].Committed}}
+	offsets, err := g.Offsets(t.Context(), kafkaconsume.Bound{Time: base.Add(4 * time.Minute)})
+	want := []kafkaconsume.GroupOffset{{Partition: 0, Committed: 10, Start: 0, End: 10, Place: 4}, {Partition: 1, Committed: offsets[1].Committed}}
 	if err != nil || !slices.Equal(offsets, want) {
 		t.Errorf("offsets %+v, %v", offsets, err)
 	}
@@ -283,14 +284,14 @@ func TestGroupOffsets(t *testing.T) {
 	if again[0].Message.Position != broker.At(4) {
 		t.Errorf("it begins at %v", again[0].Message.Position)
 	}
-	if _, err := g.Offsets(t.Context(), kafka.Bound{}, 7); !errors.Is(err, kafka.ErrNoPartition) {
+	if _, err := g.Offsets(t.Context(), kafkaconsume.Bound{}, 7); !errors.Is(err, kafka.ErrNoPartition) {
 		t.Error(err)
 	}
 	fresh := open("nobody")
 	if members, err := fresh.Members(t.Context()); err != nil || len(members) != 0 {
 		t.Errorf("a group that is not there: %v, %v", members, err)
 	}
-	if offsets, err := fresh.Offsets(t.Context(), kafka.Bound{}, 0); err != nil || offsets[0].Committed != -1 || offsets[0].Place != 0 {
+	if offsets, err := fresh.Offsets(t.Context(), kafkaconsume.Bound{}, 0); err != nil || offsets[0].Committed != -1 || offsets[0].Place != 0 {
 		t.Errorf("a group that is not there: %+v, %v", offsets, err)
 	}
 }

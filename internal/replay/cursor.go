@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/text/display"
-	"github.com/ackafter/ackafter/kafka"
 )
 
 // Cursor tracks the progress of a replay, so that the user can resume it.
@@ -25,7 +25,7 @@ type Cursor interface {
 // KafkaCursor is the next offset of each partition.
 type KafkaCursor struct{ next, to map[int32]int64 }
 
-func newKafkaCursor(parts []kafka.RangePart) *KafkaCursor {
+func newKafkaCursor(parts []kafkaconsume.RangePart) *KafkaCursor {
 	c := &KafkaCursor{next: map[int32]int64{}, to: map[int32]int64{}}
 	for _, p := range parts {
 		c.next[p.Partition] = p.From
@@ -105,7 +105,7 @@ func (c *OffsetCursor) Data() any {
 }
 
 // goneNotes reports the parts of the range that Kafka has already deleted.
-func goneNotes(topic string, parts []kafka.RangePart) (notes []string) {
+func goneNotes(topic string, parts []kafkaconsume.RangePart) (notes []string) {
 	for _, p := range parts {
 		if p.Gone > 0 {
 			notes = append(notes, fmt.Sprintf("%s/%d: %s offsets of the range are not in the topic any more: it begins at %d.",

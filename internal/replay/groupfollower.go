@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -29,10 +30,10 @@ type groupFollower struct {
 // followedTopic is a topic with the consumer's group.
 type followedTopic struct {
 	// group is nil if its offsets cannot be read, for the reason in groupErr. The checkpoints then stand in for them.
-	group     *kafka.Group
+	group     kafkaconsume.Group
 	groupErr  error
 	groupName string
-	offsets   map[int32]kafka.GroupOffset
+	offsets   map[int32]kafkaconsume.GroupOffset
 }
 
 // recordPlace is where a message is in a topic.
@@ -101,7 +102,7 @@ func (f *groupFollower) followPartition(ctx context.Context, at recordPlace) (er
 
 // openGroupOf fails only for the replay's source, because a file can be delivered without access to the brokers.
 func (f *groupFollower) openGroupOf(ctx context.Context, topic string) (*followedTopic, error) {
-	t := &followedTopic{groupName: f.groupOf(topic), offsets: map[int32]kafka.GroupOffset{}}
+	t := &followedTopic{groupName: f.groupOf(topic), offsets: map[int32]kafkaconsume.GroupOffset{}}
 	if t.groupName == "" {
 		return nil, nil
 	}
@@ -148,7 +149,9 @@ func (f *groupFollower) read(ctx context.Context, t *followedTopic, at recordPla
 }
 
 func (f *groupFollower) readGroup(ctx context.Context, t *followedTopic) error {
-	offsets, err := cli.Timed(ctx, f.Process, func(ctx context.Context) ([]kafka.GroupOffset, error) { return t.group.Offsets(ctx, kafka.Bound{}) })
+	offsets, err := cli.Timed(ctx, f.Process, func(ctx context.Context) ([]kafkaconsume.GroupOffset, error) {
+		return t.group.Offsets(ctx, kafkaconsume.Bound{})
+	})
 	for _, o := range offsets {
 		t.offsets[o.Partition] = o
 	}

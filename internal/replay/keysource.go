@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/kafka"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // openKeys opens the selection for the messages of some keys. With onlyPlaces it reads just the stored positions, if any
@@ -78,18 +78,18 @@ func (e *Engine) narrowTopic(ctx context.Context, input *openSource, topic strin
 type partsRange struct {
 	engine *Engine
 	topic  string
-	parts  []kafka.RangePart
+	parts  []kafkaconsume.RangePart
 
-	next        int          // the index of the part to open
-	current     *kafka.Range // nil between two parts
-	done, total int64        // offsets; done leaves out current
+	next        int                // the index of the part to open
+	current     kafkaconsume.Range // nil between two parts
+	done, total int64              // offsets; done leaves out current
 }
 
 // add extends the parts by an offset that is higher than the partition's earlier ones.
 func (r *partsRange) add(partition int32, offset int64) {
 	last := len(r.parts) - 1
 	if last < 0 || r.parts[last].Partition != partition || offset-r.parts[last].To > longestGap {
-		r.parts = append(r.parts, kafka.RangePart{Partition: partition, From: offset, To: offset})
+		r.parts = append(r.parts, kafkaconsume.RangePart{Partition: partition, From: offset, To: offset})
 		last++
 	}
 	r.total += offset + 1 - r.parts[last].To
@@ -100,7 +100,7 @@ func (r *partsRange) add(partition int32, offset int64) {
 func (r *partsRange) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
 	for r.current != nil || r.next < len(r.parts) {
 		if r.current == nil {
-			opened, err := cli.Timed(ctx, r.engine.Process, func(ctx context.Context) (*kafka.Range, error) {
+			opened, err := cli.Timed(ctx, r.engine.Process, func(ctx context.Context) (kafkaconsume.Range, error) {
 				return r.engine.openParts(ctx, r.topic, r.parts[r.next])
 			})
 			if err != nil {

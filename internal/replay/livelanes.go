@@ -15,7 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
-	"github.com/ackafter/ackafter/kafka"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // Lanes is what the flags say of the lanes of a consumer's source.
@@ -115,7 +115,7 @@ func (l *liveLanes) open(ctx context.Context, reports []driver.Instance, input *
 // sampleTopic samples the topic if brokers are configured. A failure is an error only for a repair or a topic as the
 // source: to deliver a file, the partition count that the instances reported may be enough.
 func (l *liveLanes) sampleTopic(ctx context.Context, t *topicLayout) error {
-	var selected []kafka.RangePart
+	var selected []kafkaconsume.RangePart
 	if l.source.Kind == OnKafka && l.source.Name == t.name {
 		selected = l.input.parts
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/kafka"
 )
@@ -91,7 +92,7 @@ func (p *placement) inspect(ctx context.Context, e *Engine) error {
 	return nil
 }
 
-func (p *placement) findPartitions(ctx context.Context, addresses []string, cfg *kafka.Config) ([]kafka.RangePart, error) {
+func (p *placement) findPartitions(ctx context.Context, addresses []string, cfg *kafka.Config) ([]kafkaconsume.RangePart, error) {
 	parts, err := writtenParts(ctx, addresses, p.topic, nil, *cfg)
 	for id := range parts {
 		p.ids = append(p.ids, id)
@@ -99,15 +100,17 @@ func (p *placement) findPartitions(ctx context.Context, addresses []string, cfg 
 	return parts, err
 }
 
-func (p *placement) sample(ctx context.Context, addresses []string, cfg *kafka.Config, parts []kafka.RangePart) {
-	var newest []kafka.RangePart
+func (p *placement) sample(ctx context.Context, addresses []string, cfg *kafka.Config, parts []kafkaconsume.RangePart) {
+	var newest []kafkaconsume.RangePart
 	for _, part := range parts {
 		if part.From < part.To && len(newest) < samplePartitions {
 			part.From = max(part.From, part.To-sampleRecords)
 			newest = append(newest, part)
 		}
 	}
-	open := func() (*kafka.Range, error) { return kafka.OpenRange(ctx, addresses, p.topic, spanOf(newest), cfg) }
+	open := func() (kafkaconsume.Range, error) {
+		return kafka.OpenRange(ctx, addresses, p.topic, spanOf(newest), cfg)
+	}
 	found, _ := readSightings(ctx, newest, open)
 	for _, s := range found {
 		p.sampled.count([]byte(s.key), s.partition, p.ids)
@@ -141,7 +144,7 @@ func (p *placement) check(m *broker.Message) error {
 }
 
 // checkParts is check for the partitions of a Kafka range.
-func (p *placement) checkParts(parts []kafka.RangePart) error {
+func (p *placement) checkParts(parts []kafkaconsume.RangePart) error {
 	highest := 0
 	for _, part := range parts {
 		if part.From < part.To {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/text/display"
-	"github.com/ackafter/ackafter/kafka"
 )
 
 // PlanRequest asks what a consumer would do with a selection.
@@ -33,7 +33,7 @@ type PlanResult struct {
 	Report *inbox.PlanReport
 	// Definition is that of the consumer's key function.
 	Definition string
-	Parts      []kafka.RangePart
+	Parts      []kafkaconsume.RangePart
 	Found      Found
 	Notes      []string
 	// LeftOut names the handled keys that were not written.

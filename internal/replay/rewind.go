@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/cli"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/kafka"
@@ -32,8 +33,8 @@ type RewindRequest struct {
 
 // RewindResult describes a group before the rewind.
 type RewindResult struct {
-	Offsets []kafka.GroupOffset
-	Members []kafka.GroupMember
+	Offsets []kafkaconsume.GroupOffset
+	Members []kafkaconsume.GroupMember
 	Plan    *PlanResult // nil without an Inbox
 	Moved   bool
 }
@@ -81,18 +82,18 @@ func (e *Engine) Rewind(ctx context.Context, r *RewindRequest) (_ *RewindResult,
 	return result, nil
 }
 
-func (e *Engine) openGroup(ctx context.Context, name, topic string) (*kafka.Group, error) {
+func (e *Engine) openGroup(ctx context.Context, name, topic string) (kafkaconsume.Group, error) {
 	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return nil, err
 	}
-	return cli.Timed(ctx, e.Process, func(ctx context.Context) (*kafka.Group, error) {
+	return cli.Timed(ctx, e.Process, func(ctx context.Context) (kafkaconsume.Group, error) {
 		return kafka.OpenGroup(ctx, addresses, name, topic, cfg)
 	})
 }
 
 // describe reads the group's offsets and members into result.
-func (r *RewindRequest) describe(ctx context.Context, group *kafka.Group, result *RewindResult) (err error) {
+func (r *RewindRequest) describe(ctx context.Context, group kafkaconsume.Group, result *RewindResult) (err error) {
 	partitions := slices.Collect(maps.Keys(r.Offset.Each))
 	if len(partitions) == 0 && r.Source.Partition >= 0 {
 		partitions = []int32{r.Source.Partition}
@@ -106,7 +107,7 @@ func (r *RewindRequest) describe(ctx context.Context, group *kafka.Group, result
 
 // planOf plans the messages that the group would read again.
 func (r *RewindRequest) planOf(ctx context.Context, e *Engine, planner *consumerPlanner, result *RewindResult) (*PlanResult, error) {
-	part := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}, To: kafka.Bound{Offsets: map[int32]int64{}}}
+	part := &kafkaconsume.Span{From: kafkaconsume.Bound{Offsets: map[int32]int64{}}, To: kafkaconsume.Bound{Offsets: map[int32]int64{}}}
 	for _, o := range result.Offsets {
 		if Back(o) > 0 {
 			part.Partitions = append(part.Partitions, o.Partition)
@@ -122,7 +123,7 @@ func (r *RewindRequest) planOf(ctx context.Context, e *Engine, planner *consumer
 }
 
 // Back returns how many offsets a partition moves back.
-func Back(o kafka.GroupOffset) int64 {
+func Back(o kafkaconsume.GroupOffset) int64 {
 	if o.Committed < 0 {
 		return 0 // The group has no offset, so its consumers use their configured start.
 	}
@@ -149,7 +150,7 @@ func (result *RewindResult) moves() map[int32]int64 {
 }
 
 // MemberList formats the first few members.
-func MemberList(members []kafka.GroupMember) string {
+func MemberList(members []kafkaconsume.GroupMember) string {
 	const most = 5
 	var names []string
 	for i, m := range members {

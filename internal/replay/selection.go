@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/internal/cli"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
-	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/rabbitmq"
 	"github.com/ackafter/ackafter/sqs"
 )
@@ -42,8 +42,8 @@ type Offsets struct {
 }
 
 // bound converts a time or offsets to a position in a topic.
-func bound(at timeinput.Time, o Offsets, src Endpoint, now time.Time) kafka.Bound {
-	b := kafka.Bound{Time: at.At(now), Offsets: o.Each}
+func bound(at timeinput.Time, o Offsets, src Endpoint, now time.Time) kafkaconsume.Bound {
+	b := kafkaconsume.Bound{Time: at.At(now), Offsets: o.Each}
 	if o.Set && o.Each == nil {
 		b.Offsets = map[int32]int64{src.Partition: o.One}
 	}
@@ -51,8 +51,8 @@ func bound(at timeinput.Time, o Offsets, src Endpoint, now time.Time) kafka.Boun
 }
 
 // kafkaSpan returns the selected part of a topic.
-func (s *Selection) kafkaSpan(now time.Time) *kafka.Span {
-	k := &kafka.Span{From: bound(s.From, s.First, s.Source, now), To: bound(s.To, s.Until, s.Source, now)}
+func (s *Selection) kafkaSpan(now time.Time) *kafkaconsume.Span {
+	k := &kafkaconsume.Span{From: bound(s.From, s.First, s.Source, now), To: bound(s.To, s.Until, s.Source, now)}
 	if s.Source.Partition >= 0 {
 		k.Partitions = []int32{s.Source.Partition}
 		return k

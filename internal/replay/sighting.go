@@ -8,7 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/kafka"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // sighting is a record in a sample of a topic.
@@ -27,7 +27,7 @@ func lacksKey(s sighting) bool { return s.key == "" }
 
 // readSightings returns the records of parts, which open opens, also those that it has read before an error. It leaves out
 // the copies of earlier replays, which say nothing about the producers.
-func readSightings(ctx context.Context, parts []kafka.RangePart, open func() (*kafka.Range, error)) (found []sighting, err error) {
+func readSightings(ctx context.Context, parts []kafkaconsume.RangePart, open func() (kafkaconsume.Range, error)) (found []sighting, err error) {
 	if len(parts) == 0 {
 		return nil, nil
 	}

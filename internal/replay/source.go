@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
-	"github.com/ackafter/ackafter/kafka"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 )
 
 // openSource is a Selection that can be read.
@@ -18,7 +18,7 @@ type openSource struct {
 	source   broker.Source
 	selected *selectedRange
 	// parts are the partitions of a Kafka range, and unread is what open transactions keep out of them.
-	parts  []kafka.RangePart
+	parts  []kafkaconsume.RangePart
 	unread []unreadPart
 	// cursor tracks where to resume. It is nil if the source cannot be resumed.
 	cursor Cursor

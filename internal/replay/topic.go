@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/kafka"
 )
 
@@ -15,7 +16,7 @@ type unreadPart struct {
 }
 
 // openTopic opens a part of a topic, and finds out how much of it cannot be read yet.
-func (e *Engine) openTopic(ctx context.Context, topic string, span *kafka.Span, conditions []*Condition) (*openSource, error) {
+func (e *Engine) openTopic(ctx context.Context, topic string, span *kafkaconsume.Span, conditions []*Condition) (*openSource, error) {
 	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return nil, err
@@ -51,7 +52,7 @@ func (e *Engine) openTopic(ctx context.Context, topic string, span *kafka.Span, 
 }
 
 // writtenParts returns the offsets of a span, including those of open transactions.
-func writtenParts(ctx context.Context, addresses []string, topic string, span *kafka.Span, cfg kafka.Config) ([]kafka.RangePart, error) {
+func writtenParts(ctx context.Context, addresses []string, topic string, span *kafkaconsume.Span, cfg kafka.Config) ([]kafkaconsume.RangePart, error) {
 	cfg.Isolation = kafka.ReadUncommitted
 	all, err := kafka.OpenRange(ctx, addresses, topic, span, &cfg)
 	if err != nil {
@@ -61,7 +62,7 @@ func writtenParts(ctx context.Context, addresses []string, topic string, span *k
 }
 
 // openParts opens a range of some partitions, each of which has one part.
-func (e *Engine) openParts(ctx context.Context, topic string, parts ...kafka.RangePart) (*kafka.Range, error) {
+func (e *Engine) openParts(ctx context.Context, topic string, parts ...kafkaconsume.RangePart) (kafkaconsume.Range, error) {
 	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return nil, err
@@ -70,8 +71,8 @@ func (e *Engine) openParts(ctx context.Context, topic string, parts ...kafka.Ran
 	return kafka.OpenRange(ctx, addresses, topic, spanOf(parts), cfg)
 }
 
-func spanOf(parts []kafka.RangePart) *kafka.Span {
-	span := &kafka.Span{From: kafka.Bound{Offsets: map[int32]int64{}}, To: kafka.Bound{Offsets: map[int32]int64{}}}
+func spanOf(parts []kafkaconsume.RangePart) *kafkaconsume.Span {
+	span := &kafkaconsume.Span{From: kafkaconsume.Bound{Offsets: map[int32]int64{}}, To: kafkaconsume.Bound{Offsets: map[int32]int64{}}}
 	for _, part := range parts {
 		span.Partitions = append(span.Partitions, part.Partition)
 		span.From.Offsets[part.Partition] = part.From

@@ -9,8 +9,8 @@ import (
 	kafkago "github.com/segmentio/kafka-go"
 
 	"github.com/ackafter/ackafter/broker"
+	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
-	"github.com/ackafter/ackafter/kafka"
 )
 
 // topicLayout finds out to which partition the producers of a topic send a key now. Kafka records neither their partitioner
@@ -54,7 +54,7 @@ func (t *topicLayout) addOld(m *broker.Message, partition int) {
 }
 
 // sample reads the ends of the topic's partitions, and the start of each selected part.
-func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.RangePart) error {
+func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafkaconsume.RangePart) error {
 	addresses, cfg, err := e.kafkaSettings()
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.Ra
 		return nil
 	}
 	t.begun = map[int]time.Time{}
-	starts, err := t.read(ctx, e, parts, func(p *kafka.RangePart) {
+	starts, err := t.read(ctx, e, parts, func(p *kafkaconsume.RangePart) {
 		if p.To > 0 {
 			t.begun[int(p.Partition)] = time.Time{}
 		}
@@ -77,21 +77,21 @@ func (t *topicLayout) sample(ctx context.Context, e *Engine, selected []kafka.Ra
 		t.begun[s.partition] = s.at
 	}
 	if err == nil {
-		t.recent, err = t.read(ctx, e, parts, func(p *kafka.RangePart) { p.From = max(p.From, p.To-layoutRecords) })
+		t.recent, err = t.read(ctx, e, parts, func(p *kafkaconsume.RangePart) { p.From = max(p.From, p.To-layoutRecords) })
 	}
 	if err != nil {
 		return err
 	}
-	firstParts := slices.CompactFunc(slices.Clone(selected), func(a, b kafka.RangePart) bool { return a.Partition == b.Partition })
-	old, err := t.read(ctx, e, firstParts, func(p *kafka.RangePart) { p.To = min(p.To, p.From+layoutRecords) })
+	firstParts := slices.CompactFunc(slices.Clone(selected), func(a, b kafkaconsume.RangePart) bool { return a.Partition == b.Partition })
+	old, err := t.read(ctx, e, firstParts, func(p *kafkaconsume.RangePart) { p.To = min(p.To, p.From+layoutRecords) })
 	t.old = append(t.old, slices.DeleteFunc(old, lacksKey)...)
 	t.recent = slices.DeleteFunc(t.recent, lacksKey)
 	return err
 }
 
 // read returns the records in some of the parts, each of which narrow has shortened.
-func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart, narrow func(*kafka.RangePart)) ([]sighting, error) {
-	var parts []kafka.RangePart
+func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafkaconsume.RangePart, narrow func(*kafkaconsume.RangePart)) ([]sighting, error) {
+	var parts []kafkaconsume.RangePart
 	for i, part := range all {
 		if isSampled := i < layoutPartitions || i >= len(all)-layoutPartitions; !isSampled {
 			continue
@@ -101,7 +101,7 @@ func (t *topicLayout) read(ctx context.Context, e *Engine, all []kafka.RangePart
 			parts = append(parts, part)
 		}
 	}
-	found, err := readSightings(ctx, parts, func() (*kafka.Range, error) { return e.openParts(ctx, t.name, parts...) })
+	found, err := readSightings(ctx, parts, func() (kafkaconsume.Range, error) { return e.openParts(ctx, t.name, parts...) })
 	if err != nil {
 		return nil, err
 	}
