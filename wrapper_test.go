@@ -13,9 +13,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 	"github.com/ackafter/ackafter/pipeline"
@@ -68,7 +68,7 @@ func TestWrapperDeduplicatesAndObeysAPause(t *testing.T) {
 	if n := store.begun.Load(); n != 2 {
 		t.Errorf("the wrapper has seen %d transactions, want 2", n)
 	}
-	admin, err := inboxadmin.New(store, db, nil)
+	admin, err := operations.New(store, db, nil)
 	noError(t, err)
 	_, err = admin.Pause(t.Context(), "billing", time.Hour, "")
 	noError(t, err)
@@ -86,7 +86,7 @@ func TestWrapperSchedulesAndLeases(t *testing.T) {
 	noError(t, err)
 	_, err = box.Schedule(t.Context(), tx, time.Now().Add(time.Hour), outbox.Message{Destination: "mail"})
 	noError(t, errors.Join(err, tx.Commit()))
-	admin, err := inboxadmin.New(store, db, nil)
+	admin, err := operations.New(store, db, nil)
 	noError(t, err)
 	if rows, err := admin.ListOutbox(t.Context(), driver.OutboxFilter{Scheduled: true}, 2); err != nil || len(rows) != 1 {
 		t.Errorf("scheduled: %v, %v", rows, err)

@@ -15,8 +15,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/pipeline"
@@ -82,7 +82,7 @@ func (l *ledger[Tx]) settle() (retried int) {
 	if err != nil {
 		l.Fatal(err)
 	}
-	listed, err := l.admin().OpenCalls(l.Context(), "", inboxadmin.MaxCount)
+	listed, err := l.admin().OpenCalls(l.Context(), "", operations.MaxCount)
 	l.noError(err)
 	for _, row := range dead {
 		if l.resolve(row, listed) {
@@ -123,7 +123,7 @@ func (l *ledger[Tx]) runBriefly() {
 
 // resolve records the outcomes of a dead letter's open calls, which must be among the listed ones. It reports whether the run should
 // be retried, which it should unless it was undone completely.
-func (l *ledger[Tx]) resolve(row driver.ParkedRecord, listed []inboxadmin.OpenCall) bool {
+func (l *ledger[Tx]) resolve(row driver.ParkedRecord, listed []operations.OpenCall) bool {
 	c := l.checkouts[row.MessageKey]
 	steps, err := l.store.Steps(l.Context(), row.Key)
 	l.noError(err)
@@ -134,7 +134,7 @@ func (l *ledger[Tx]) resolve(row driver.ParkedRecord, listed []inboxadmin.OpenCa
 		if !pipeline.IsOpen(&x) {
 			continue
 		}
-		if !slices.ContainsFunc(listed, func(o inboxadmin.OpenCall) bool { return o.ParkedID == row.ID && o.Step.Name == x.Name }) {
+		if !slices.ContainsFunc(listed, func(o operations.OpenCall) bool { return o.ParkedID == row.ID && o.Step.Name == x.Name }) {
 			l.Errorf("%s: the open call %q of a dead letter with the reason %q is not listed", c.id, x.Name, row.Reason)
 		}
 		if !strings.HasPrefix(x.Name, "refund") {
@@ -155,17 +155,17 @@ func (r *rig[Tx]) listing() listing {
 	r.Helper()
 	admin := r.admin()
 	l := listing{calls: map[string]int{}, notices: map[string]int{}}
-	open, err := admin.OpenCalls(r.Context(), "", inboxadmin.MaxCount)
+	open, err := admin.OpenCalls(r.Context(), "", operations.MaxCount)
 	r.noError(err)
 	for _, c := range open {
 		l.calls[c.Step.CorrelationID]++
 	}
-	unfinished, err := admin.UnfinishedCalls(r.Context(), "", inboxadmin.MaxCount)
+	unfinished, err := admin.UnfinishedCalls(r.Context(), "", operations.MaxCount)
 	r.noError(err)
 	for _, c := range unfinished {
 		l.calls[c.CorrelationID]++
 	}
-	notices, err := admin.Notices(r.Context(), "", inboxadmin.MaxCount)
+	notices, err := admin.Notices(r.Context(), "", operations.MaxCount)
 	r.noError(err)
 	for _, n := range notices {
 		l.notices[n.CorrelationID]++

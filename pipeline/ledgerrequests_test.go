@@ -10,7 +10,7 @@ import (
 
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -92,7 +92,7 @@ func (c *modelClient[Tx]) expireKey() {
 
 func (c *modelClient[Tx]) resolveOpenCalls() {
 	admin := c.admin()
-	open, err := admin.OpenCalls(c.Context(), "", inboxadmin.MaxCount)
+	open, err := admin.OpenCalls(c.Context(), "", operations.MaxCount)
 	c.noError(err)
 	for _, call := range open {
 		if call.Key == c.key() && !strings.HasPrefix(call.Step.Name, "refund") {

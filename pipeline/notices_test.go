@@ -14,8 +14,8 @@ import (
 
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -53,9 +53,9 @@ func (r *rig[Tx]) wantListed(want string) {
 	unfinished, unfinishedErr := admin.UnfinishedCalls(r.Context(), "", 0)
 	notices, noticesErr := admin.Notices(r.Context(), "", 0)
 	r.noError(errors.Join(openErr, unfinishedErr, noticesErr))
-	got := fmt.Sprint("open ", sorted(open, func(c inboxadmin.OpenCall) string { return c.Step.Name }),
-		", unfinished ", sorted(unfinished, func(c inboxadmin.UnfinishedCall) string { return c.Step }),
-		", notices ", sorted(notices, func(n inboxadmin.Notice) string { return n.Step }))
+	got := fmt.Sprint("open ", sorted(open, func(c operations.OpenCall) string { return c.Step.Name }),
+		", unfinished ", sorted(unfinished, func(c operations.UnfinishedCall) string { return c.Step }),
+		", notices ", sorted(notices, func(n operations.Notice) string { return n.Step }))
 	if got != want {
 		r.Errorf("listed: %s\n   want: %s", got, want)
 	}
@@ -177,7 +177,7 @@ func deletedStepsLeaveANotice[Tx any](r *rig[Tx]) {
 		}},
 		{"merged", func(key string) {
 			r.outside("insert into inbox (consumer, message_key, processed_at) select 'billing', message_key, processed_at from inbox where status = 'processing' and message_key like 'merged%'")
-			_, err := admin.RenameConsumer(r.Context(), inboxadmin.RenameRequest{From: "payments", To: "billing", Merge: true, Stopped: true})
+			_, err := admin.RenameConsumer(r.Context(), operations.RenameRequest{From: "payments", To: "billing", Merge: true, Stopped: true})
 			r.noError(err)
 		}},
 	} {
@@ -192,7 +192,7 @@ func deletedStepsLeaveANotice[Tx any](r *rig[Tx]) {
 		if err != nil || len(notices) != 1 {
 			r.Fatalf("%s: notices %+v, %v", way.key, notices, err)
 		}
-		want := inboxadmin.Notice{ID: notices[0].ID, Consumer: "payments", Step: "charge", CorrelationID: steps[0].CorrelationID, StartedAt: steps[0].StartedAt}
+		want := operations.Notice{ID: notices[0].ID, Consumer: "payments", Step: "charge", CorrelationID: steps[0].CorrelationID, StartedAt: steps[0].StartedAt}
 		if way.key == "merged" {
 			want.Consumer = "billing"
 		}
@@ -249,7 +249,7 @@ func openCallsOfDeadLetters[Tx any](r *rig[Tx]) {
 	for limit := 1; limit <= len(reasons); limit++ {
 		calls, err := r.admin().OpenCalls(r.Context(), "payments", limit)
 		r.noError(err)
-		if !slices.EqualFunc(calls, reasons[:limit], func(c inboxadmin.OpenCall, reason inbox.Reason) bool {
+		if !slices.EqualFunc(calls, reasons[:limit], func(c operations.OpenCall, reason inbox.Reason) bool {
 			return c.Step.Name == string(reason) && c.ParkedID != 0
 		}) {
 			r.Errorf("with the limit %d: %+v", limit, calls)

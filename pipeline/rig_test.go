@@ -16,10 +16,10 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -144,9 +144,9 @@ func (r *rig[Tx]) effect(ctx context.Context, run *pipeline.Run[Tx], name string
 	return err
 }
 
-func (r *rig[Tx]) admin() *inboxadmin.Admin {
+func (r *rig[Tx]) admin() *operations.Admin {
 	r.Helper()
-	admin, err := inboxadmin.New[Tx](r.store, r.db, nil)
+	admin, err := operations.New[Tx](r.store, r.db, nil)
 	r.noError(err)
 	return admin
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -35,7 +35,7 @@ Actions are kept for --action-retention. "ackafter forget"
 erases what they hold of a message.`
 
 // acting returns the Admin for a change, which stores it with the user's name.
-func (p *program) acting(db *database, note string) *inboxadmin.Admin {
+func (p *program) acting(db *database, note string) *operations.Admin {
 	return db.admin.As(p.userName(), cmp.Or(note, p.note))
 }
 
@@ -55,7 +55,7 @@ func (p *program) userName() string {
 }
 
 // actingUnless returns the result of acting, or the plain Admin for a dry run.
-func (p *program) actingUnless(dryRun bool, db *database, note string) *inboxadmin.Admin {
+func (p *program) actingUnless(dryRun bool, db *database, note string) *operations.Admin {
 	if dryRun {
 		return db.admin
 	}
@@ -64,7 +64,7 @@ func (p *program) actingUnless(dryRun bool, db *database, note string) *inboxadm
 
 func (p *program) actionsCommand() *cobra.Command {
 	var (
-		f             inboxadmin.ActionFilter
+		f             operations.ActionFilter
 		since, before string
 	)
 	command := &cobra.Command{
@@ -114,12 +114,12 @@ func (p *program) actionsCommand() *cobra.Command {
 
 // actionsView is what "actions" shows.
 type actionsView struct {
-	actions []inboxadmin.PastAction
+	actions []operations.PastAction
 	now     time.Time
 	more    bool
 }
 
-// pastAction is an inboxadmin.PastAction as JSON.
+// pastAction is an operations.PastAction as JSON.
 type pastAction struct {
 	ID          int64        `json:"id"`
 	Time        *time.Time   `json:"time"`
@@ -140,7 +140,7 @@ type pastAction struct {
 	Original *file.Bytes `json:"original_body,omitempty"`
 }
 
-func newPastActions(actions []inboxadmin.PastAction, bodies bool) []pastAction {
+func newPastActions(actions []operations.PastAction, bodies bool) []pastAction {
 	all := make([]pastAction, len(actions))
 	for i := range actions {
 		x := &actions[i]
@@ -171,8 +171,8 @@ func (v *actionsView) text(w io.Writer) {
 	}
 }
 
-func writeActions(w io.Writer, actions []inboxadmin.PastAction, now time.Time, withKeys bool) {
-	type row = inboxadmin.PastAction
+func writeActions(w io.Writer, actions []operations.PastAction, now time.Time, withKeys bool) {
+	type row = operations.PastAction
 	writeColumns(w, actions, []tableColumn[row]{
 		{"WHEN", false, func(x *row) string { return display.Moment(x.At, now) }},
 		{"USER", false, func(x *row) string { return x.User }},

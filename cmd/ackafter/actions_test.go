@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
@@ -25,7 +25,7 @@ type actionCase struct {
 	command string
 	// page is the query and form the fields of its POST. Without a page, call takes its place.
 	page, form string
-	call       func(ctx context.Context, a *inboxadmin.Admin) error
+	call       func(ctx context.Context, a *operations.Admin) error
 	want       pastAction
 	// onKey is a key whose history shows the action.
 	onKey string
@@ -36,8 +36,8 @@ func errorOf[T any](_ T, err error) error { return err }
 const correctedBody = `{"orderId":"D1"}`
 
 func actionCases(died string) []actionCase {
-	type admin = *inboxadmin.Admin
-	first := inboxadmin.OutboxRequest{Filter: driver.OutboxFilter{IDs: []int64{1}}}
+	type admin = *operations.Admin
+	first := operations.OutboxRequest{Filter: driver.OutboxFilter{IDs: []int64{1}}}
 	return []actionCase{{
 		command: "dead correct 11 -", page: "view=correct&id=11&died=" + died, form: "body=" + correctedBody,
 		call: func(ctx context.Context, a admin) error {
@@ -51,13 +51,13 @@ func actionCases(died string) []actionCase {
 	}, {
 		command: "dead retry 12 13", page: "view=confirm&action=retry&id=12&id=13",
 		call: func(ctx context.Context, a admin) error {
-			return errorOf(a.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{12, 13}, BatchSize: 1}))
+			return errorOf(a.Apply(ctx, operations.BulkRequest{Action: operations.Retry, IDs: []int64{12, 13}, BatchSize: 1}))
 		},
 		want: pastAction{Action: "retry", Consumer: "shop", Count: 2}, onKey: "D2",
 	}, {
 		command: "dead discard --state retry --all --yes", page: "view=confirm&action=discard&state=retry&all=1&before=9000000000000000", form: "limit=9",
 		call: func(ctx context.Context, a admin) error {
-			return errorOf(a.Apply(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: "x", Filter: driver.ParkedFilter{State: driver.ParkedRetry}}))
+			return errorOf(a.Apply(ctx, operations.BulkRequest{Action: operations.Discard, Note: "x", Filter: driver.ParkedFilter{State: driver.ParkedRetry}}))
 		},
 		want: pastAction{Action: "discard", Consumer: "shop", Detail: "state: retry", Count: 3}, onKey: "D3",
 	}, {
@@ -77,7 +77,7 @@ func actionCases(died string) []actionCase {
 	}, {
 		command: "outbox discard --all --yes",
 		call: func(ctx context.Context, a admin) error {
-			return errorOf(a.DiscardOutbox(ctx, inboxadmin.OutboxRequest{All: true}))
+			return errorOf(a.DiscardOutbox(ctx, operations.OutboxRequest{All: true}))
 		},
 		want: pastAction{Action: "outbox discard", Detail: "messages: 3", Count: 3}, onKey: "A1|shipped",
 	}, {
@@ -108,7 +108,7 @@ func actionCases(died string) []actionCase {
 	}, {
 		command: "forget --undo F|1 F|2 --consumer shop --tenant acme --yes",
 		call: func(ctx context.Context, a admin) error {
-			return errorOf(a.Undo(ctx, inboxadmin.UndoRequest{Consumer: "shop", Tenant: "acme", MessageKeys: []string{"F|1", "F|2"}}))
+			return errorOf(a.Undo(ctx, operations.UndoRequest{Consumer: "shop", Tenant: "acme", MessageKeys: []string{"F|1", "F|2"}}))
 		},
 		want: pastAction{Action: "undo", Consumer: "shop", Tenant: "acme", Detail: "keys: 2, parked: 0, steps: 0, outbox: 0", Count: 2}, onKey: "F|1",
 	}, {
@@ -136,7 +136,7 @@ func actionCases(died string) []actionCase {
 	}, {
 		command: "consumer rename shop store --stopped --yes",
 		call: func(ctx context.Context, a admin) error {
-			return errorOf(a.RenameConsumer(ctx, inboxadmin.RenameRequest{From: "shop", To: "store", Stopped: true}))
+			return errorOf(a.RenameConsumer(ctx, operations.RenameRequest{From: "shop", To: "store", Stopped: true}))
 		},
 		want: pastAction{Action: "rename", Consumer: "store", Detail: "from shop, keys: 2, parked: 4, steps: 4, outbox: 0", Count: 1},
 	}}
@@ -165,7 +165,7 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 	term.insert("inbox_horizons", []string{"consumer", "source", "updated_at"}, "shop", "orders", term.moment(pinned))
 	store, err := inboxsql.New(term.fixtureDB())
 	noError(t, err)
-	admin, err := inboxadmin.New(store, term.fixtureDB(), nil)
+	admin, err := operations.New(store, term.fixtureDB(), nil)
 	noError(t, err)
 	dashboard, err := inboxui.New(admin, &inboxui.Config{
 		AllowActions: true, AllowCorrections: true, ShowBodies: true, Timeout: time.Minute,
@@ -192,7 +192,7 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 		default:
 			noError(t, c.call(t.Context(), admin.As("jo", note)))
 		}
-		all, err := admin.Actions(t.Context(), inboxadmin.ActionFilter{Fold: true})
+		all, err := admin.Actions(t.Context(), operations.ActionFilter{Fold: true})
 		if err != nil || len(all) != i+1 {
 			t.Fatalf("%s: %d records, want %d: %v", c.command, len(all), i+1, err)
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -38,7 +38,7 @@ func targets(command *cobra.Command, args []string, s *selection, all bool) (ids
 }
 
 // applyBulk retries or discards messages and shows the result. A signal stops it between two batches. confirmed is --yes.
-func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *selection, rate cli.Rate, confirmed bool) error {
+func (p *program) applyBulk(ctx context.Context, req operations.BulkRequest, s *selection, rate cli.Rate, confirmed bool) error {
 	return p.withOpenInbox(ctx, func(ctx context.Context, db *database, now time.Time) (err error) {
 		req.Limit = s.limit
 		req.BatchSize = rate.Batch()
@@ -51,12 +51,12 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 		r := &bulkRun{p: p, db: db, req: req, limiter: cli.Limiter{Process: &p.Process, Rate: rate}, progressDue: p.ProgressTimer()}
 		req.Intercept = r.intercept
 		req.AfterBatch = r.reportProgress
-		if req.Action == inboxadmin.Retry && s.replay != "" {
+		if req.Action == operations.Retry && s.replay != "" {
 			req.BatchSize = min(req.BatchSize, replayRetryBatch)
 			req.AfterBatch = r.keepPaceWithConsumer()
 		}
 		v := &bulkView{action: req.Action, dryRun: req.DryRun, rate: rate, now: now}
-		if req.Action == inboxadmin.Retry && !req.DryRun {
+		if req.Action == operations.Retry && !req.DryRun {
 			err = p.warnBeforeRetry(ctx, db, req, confirmed)
 		}
 		if err == nil {
@@ -64,7 +64,7 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 		}
 		if err == nil && req.DryRun && v.result.Count > 0 {
 			_, _ = fmt.Fprint(p.Stderr, retryWarning(&req, &v.result, confirmed))
-			v.preview, err = cli.Timed(ctx, &p.Process, func(ctx context.Context) (inboxadmin.Preview, error) { return db.admin.Preview(ctx, req) })
+			v.preview, err = cli.Timed(ctx, &p.Process, func(ctx context.Context) (operations.Preview, error) { return db.admin.Preview(ctx, req) })
 		}
 		v.stopped = err != nil
 		return errors.Join(p.show(v), r.exitError(ctx, v.result, err))
@@ -72,20 +72,20 @@ func (p *program) applyBulk(ctx context.Context, req inboxadmin.BulkRequest, s *
 }
 
 // pastTense names the actions in the output.
-var pastTense = map[inboxadmin.Action]string{inboxadmin.Retry: "retried", inboxadmin.Discard: "discarded"}
+var pastTense = map[operations.Action]string{operations.Retry: "retried", operations.Discard: "discarded"}
 
 // bulkRun adds --timeout, --rate and progress lines to a call of Admin.Apply.
 type bulkRun struct {
 	p           *program
 	db          *database
-	req         inboxadmin.BulkRequest
+	req         operations.BulkRequest
 	limiter     cli.Limiter
 	progressDue func() bool
 	sent        int // messages in the batches so far
 	total       int // estimate for the progress lines; zero before the first one
 }
 
-// intercept implements inboxadmin.BulkRequest.Intercept.
+// intercept implements operations.BulkRequest.Intercept.
 func (r *bulkRun) intercept(ctx context.Context, size int, call func(context.Context) error) error {
 	if size == 0 {
 		return r.p.WithTimeout(ctx, call)
@@ -98,8 +98,8 @@ func (r *bulkRun) intercept(ctx context.Context, size int, call func(context.Con
 	return r.p.WithTimeout(context.WithoutCancel(ctx), call)
 }
 
-// reportProgress implements inboxadmin.BulkRequest.AfterBatch.
-func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResult) error {
+// reportProgress implements operations.BulkRequest.AfterBatch.
+func (r *bulkRun) reportProgress(ctx context.Context, sofar operations.BulkResult) error {
 	if !r.progressDue() {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (r *bulkRun) reportProgress(ctx context.Context, sofar inboxadmin.BulkResul
 }
 
 // exitError returns the command's error. If Apply stopped early, it says how to continue.
-func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, err error) error {
+func (r *bulkRun) exitError(ctx context.Context, result operations.BulkResult, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = fmt.Errorf("interrupted: %w", ctx.Err())
 	}
@@ -137,15 +137,15 @@ func (r *bulkRun) exitError(ctx context.Context, result inboxadmin.BulkResult, e
 
 // bulkView is what "dead retry" and "dead discard" show.
 type bulkView struct {
-	action          inboxadmin.Action
-	result          inboxadmin.BulkResult
-	preview         inboxadmin.Preview // of a dry run
+	action          operations.Action
+	result          operations.BulkResult
+	preview         operations.Preview // of a dry run
 	dryRun, stopped bool
 	rate            cli.Rate
 	now             time.Time
 }
 
-// skipped is an inboxadmin.Skipped as JSON.
+// skipped is an operations.Skipped as JSON.
 type skipped struct {
 	Why   string `json:"why"`
 	Count int    `json:"count"`
@@ -156,13 +156,13 @@ func (v *bulkView) skipped() []skipped {
 	for _, s := range v.result.Skipped {
 		why := "in state " + string(s.Reason)
 		switch {
-		case s.Reason == inboxadmin.SkipMissing:
+		case s.Reason == operations.SkipMissing:
 			why = "not there: handled since, or purged"
-		case s.Reason == inboxadmin.SkipBusy:
+		case s.Reason == operations.SkipBusy:
 			why = "in work at the moment, or changed since"
-		case s.Reason == inboxadmin.SkipConflict, s.Reason == inboxadmin.SkipEffectsUnknown, s.Reason == inboxadmin.SkipOutsideWindow:
+		case s.Reason == operations.SkipConflict, s.Reason == operations.SkipEffectsUnknown, s.Reason == operations.SkipOutsideWindow:
 			why = string(s.Reason) + " (look at them, then name them by id or with --reason)"
-		case v.action == inboxadmin.Discard:
+		case v.action == operations.Discard:
 			why = "discarded already"
 		}
 		all = append(all, skipped{why, s.Count})
@@ -198,7 +198,7 @@ func (v *bulkView) data() any {
 	return data
 }
 
-// distinctError is an inboxadmin.DistinctError as JSON.
+// distinctError is an operations.DistinctError as JSON.
 type distinctError struct {
 	Consumer string       `json:"consumer"`
 	Reason   inbox.Reason `json:"reason"`

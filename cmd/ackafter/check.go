@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -157,7 +157,7 @@ func (p *program) checkWindows(ctx context.Context, db *database, engine *replay
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(consumers, func(c inboxadmin.Consumer) bool { return c.Name == f.advice.Consumer })
+	i := slices.IndexFunc(consumers, func(c operations.Consumer) bool { return c.Name == f.advice.Consumer })
 	if i < 0 {
 		return []inbox.Finding{{
 			Code: "window", Severity: inbox.SeverityWarning, Setting: "consumer " + f.advice.Consumer, Value: "has never run with this database",

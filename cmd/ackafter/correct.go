@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -59,7 +59,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 				}
 				if err == nil {
 					// It does not ask, because the body may have come from standard input.
-					err = p.warnBeforeRetry(ctx, db, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{id}}, true)
+					err = p.warnBeforeRetry(ctx, db, operations.BulkRequest{Action: operations.Retry, IDs: []int64{id}}, true)
 				}
 				if err == nil {
 					err = p.acting(db, note).Correct(ctx, row, body)

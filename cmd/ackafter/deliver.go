@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay"
 )
 
@@ -67,7 +67,7 @@ func (p *program) deliver(command *cobra.Command, engine *replay.Engine, f *runF
 	if err != nil {
 		return err
 	}
-	request := inboxadmin.ReplayRequest{
+	request := operations.ReplayRequest{
 		Consumer: name, From: s.Source.Text, RunOutsideWindow: f.runOutsideWindow, Timeout: p.Timeout,
 		Selection: fmt.Sprintf("%q %q", []string{s.fromTime, s.toTime, s.fromOffset, s.toOffset}, slices.Sorted(slices.Values(s.where))),
 	}

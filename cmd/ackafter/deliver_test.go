@@ -16,9 +16,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -200,9 +200,9 @@ func TestDeliverKeepsLanesOfStoppedSource(t *testing.T) {
 
 	l.start(l.queue.Source(), inbox.Config{})()
 	l.exec("create table lanes (lane text)", "create trigger note after insert on inbox_parked begin insert into lanes values (new.lane); end")
-	admin, err := inboxadmin.New(l.store, l.db, nil)
+	admin, err := operations.New(l.store, l.db, nil)
 	noError(t, err)
-	replay, err := admin.StartReplay(t.Context(), inboxadmin.ReplayRequest{Consumer: "billing"})
+	replay, err := admin.StartReplay(t.Context(), operations.ReplayRequest{Consumer: "billing"})
 	noError(t, err)
 	l.exec("delete from inbox_instances where stopped = 1") // The next instance that starts does that.
 	n := 0

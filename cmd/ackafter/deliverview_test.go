@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay"
 )
 
@@ -14,7 +14,7 @@ func TestOnlyIncompleteRepairAdvisesOnParkedMessages(t *testing.T) {
 	t.Parallel()
 	for _, isComplete := range []bool{false, true} {
 		var view deliveredView
-		status := inboxadmin.ReplayStatus{Stored: 1, AlreadyParked: 1}
+		status := operations.ReplayStatus{Stored: 1, AlreadyParked: 1}
 		view.set(&replay.DeliverResult{Status: status, Keys: &replay.KeyProgress{Total: 1}, Complete: isComplete}, time.Time{})
 		var text strings.Builder
 		view.text(&text)

@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 const deadDiscardHelp = `Discard parked messages. Their bodies and headers are deleted permanently; to keep a copy,
@@ -52,7 +52,7 @@ func (p *program) deadDiscardCommand() *cobra.Command {
 			case len(ids) == 0 && !yes:
 				return cli.Usagef("discarding by filter requires --yes; preview it with --dry-run first")
 			}
-			return p.applyBulk(command.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0, yes)
+			return p.applyBulk(command.Context(), operations.BulkRequest{Action: operations.Discard, Note: note, IDs: ids, DryRun: dryRun}, selected, 0, yes)
 		},
 	}
 	selected = selectFlags(command, 0, "maximum `number` of messages (default: no limit)",

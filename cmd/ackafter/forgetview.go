@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -65,8 +65,8 @@ const nearKeys = 20
 
 // findNear sets Near.
 func (v *forgottenView) findNear(ctx context.Context, db *database, r driver.EraseRequest) error {
-	found, err := db.admin.Search(ctx, inboxadmin.SearchRequest{Text: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, Match: inboxadmin.MatchNear})
-	coveredByPrefix := func(k inboxadmin.FoundKey) bool {
+	found, err := db.admin.Search(ctx, operations.SearchRequest{Text: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, Match: operations.MatchNear})
+	coveredByPrefix := func(k operations.FoundKey) bool {
 		return r.Prefix && strings.HasPrefix(k.MessageKey, strings.TrimSuffix(r.MessageKey, "|")+"|")
 	}
 	v.Near = otherKeys(slices.DeleteFunc(found.Keys, coveredByPrefix), r.MessageKey)

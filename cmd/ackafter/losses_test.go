@@ -13,10 +13,10 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -75,7 +75,7 @@ func (term *terminal) get(h http.Handler, path string) output {
 
 func (term *terminal) overview() output {
 	term.t.Helper()
-	admin, err := inboxadmin.New(term.sqlStore(), term.fixtureDB(), nil)
+	admin, err := operations.New(term.sqlStore(), term.fixtureDB(), nil)
 	noError(term.t, err)
 	dashboard, err := inboxui.New(admin, &inboxui.Config{Timeout: time.Minute, Logger: quiet()})
 	noError(term.t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/migrations"
 )
@@ -275,7 +275,7 @@ func (v *droppedView) text(w io.Writer) {
 }
 
 // countLimit caps the row counts of a large inbox.
-const countLimit = inboxadmin.MaxCount
+const countLimit = operations.MaxCount
 
 // counted is display.Plural for a count that stops at countLimit.
 func counted(n int64, thing string) string {

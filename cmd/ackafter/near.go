@@ -5,25 +5,25 @@ import (
 	"slices"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // near returns the other keys that k.MessageKey may be meant for, those with dead letters first. It is only a hint
 // for a command that found nothing, so an error gives none.
 func (p *program) near(ctx context.Context, db *database, k inbox.Key) []string {
-	found, _ := cli.Timed(ctx, &p.Process, func(ctx context.Context) (inboxadmin.SearchResult, error) {
-		return db.admin.Search(ctx, inboxadmin.SearchRequest{Text: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Match: inboxadmin.MatchNear})
+	found, _ := cli.Timed(ctx, &p.Process, func(ctx context.Context) (operations.SearchResult, error) {
+		return db.admin.Search(ctx, operations.SearchRequest{Text: k.MessageKey, Consumer: k.Consumer, Tenant: k.Tenant, Match: operations.MatchNear})
 	})
-	slices.SortStableFunc(found.Keys, func(a, b inboxadmin.FoundKey) int { return b.Dead - a.Dead })
+	slices.SortStableFunc(found.Keys, func(a, b operations.FoundKey) int { return b.Dead - a.Dead })
 	return otherKeys(found.Keys, k.MessageKey)
 }
 
 // otherKeys returns up to nearKeys distinct message keys of found that differ from key.
-func otherKeys(found []inboxadmin.FoundKey, key string) (keys []string) {
-	keys = display.OtherKeys(key, found, func(k inboxadmin.FoundKey) string { return k.MessageKey })
+func otherKeys(found []operations.FoundKey, key string) (keys []string) {
+	keys = display.OtherKeys(key, found, func(k operations.FoundKey) string { return k.MessageKey })
 	return keys[:min(len(keys), nearKeys)]
 }
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -42,12 +42,12 @@ func (p *program) outboxCommand() *cobra.Command {
 		Args:  cobra.ArbitraryArgs,
 		RunE:  needsCommand,
 	}
-	outbox.AddCommand(p.outboxListCommand(), p.outboxShowCommand(), p.outboxChangeCommand(inboxadmin.Retry, &cobra.Command{
+	outbox.AddCommand(p.outboxListCommand(), p.outboxShowCommand(), p.outboxChangeCommand(operations.Retry, &cobra.Command{
 		Short: "Send refused messages again now",
 		Long:  "Make refused messages due now. A relay sends them when it next polls." + outboxChangeHelp,
 		Example: `  ackafter outbox retry 4711
   ackafter outbox retry --destination orders`,
-	}), p.outboxChangeCommand(inboxadmin.Discard, &cobra.Command{
+	}), p.outboxChangeCommand(operations.Discard, &cobra.Command{
 		Short: "Delete unpublished messages",
 		Long: `Delete unpublished messages permanently. THEY ARE NEVER PUBLISHED, unless a relay has
 already read them. The messages behind them in their lanes continue. Without ids, --yes is
@@ -63,8 +63,8 @@ required: preview the selection with --dry-run first. To keep a copy, run
 
 // outboxFlags adds the flags that select outbox messages. The function that it returns reads them and
 // the ids.
-func outboxFlags(command *cobra.Command, scheduled bool) func(args []string) (inboxadmin.OutboxRequest, error) {
-	var r inboxadmin.OutboxRequest
+func outboxFlags(command *cobra.Command, scheduled bool) func(args []string) (operations.OutboxRequest, error) {
+	var r operations.OutboxRequest
 	flags := command.Flags()
 	flags.StringVar(&r.Filter.Destination, "destination", "", "only this `destination` (default: all)")
 	flags.StringVar(&r.Filter.Tenant, "tenant", "", "only this `tenant` (default: all)")
@@ -74,7 +74,7 @@ func outboxFlags(command *cobra.Command, scheduled bool) func(args []string) (in
 	if scheduled {
 		flags.BoolVar(&r.Filter.Scheduled, "scheduled", false, "the messages that wait for their time, instead of the others")
 	}
-	return func(args []string) (_ inboxadmin.OutboxRequest, err error) {
+	return func(args []string) (_ operations.OutboxRequest, err error) {
 		if given := changed(command, "destination", "tenant", "key", "refused", "all"); given != "" && len(args) > 0 {
 			return r, cli.Usagef("--%s cannot be used with IDs", given)
 		}
@@ -130,16 +130,16 @@ func (p *program) outboxListCommand() *cobra.Command {
 }
 
 // outboxChangeCommand completes command as "outbox retry" or "outbox discard".
-func (p *program) outboxChangeCommand(action inboxadmin.Action, command *cobra.Command) *cobra.Command {
+func (p *program) outboxChangeCommand(action operations.Action, command *cobra.Command) *cobra.Command {
 	command.Use = string(action) + " [ID...]"
-	request := outboxFlags(command, action == inboxadmin.Discard)
+	request := outboxFlags(command, action == operations.Discard)
 	flags := command.Flags()
 	limit := flags.Int("limit", 0, "maximum `number` of messages, oldest first (default: no limit)")
 	dryRun := flags.Bool("dry-run", false, "only count the messages")
-	change := (*inboxadmin.Admin).RetryOutbox
+	change := (*operations.Admin).RetryOutbox
 	confirmed := true
-	if action == inboxadmin.Discard {
-		change = (*inboxadmin.Admin).DiscardOutbox
+	if action == operations.Discard {
+		change = (*operations.Admin).DiscardOutbox
 		flags.BoolVar(&confirmed, "yes", false, "confirm discarding by filter")
 	}
 	command.RunE = func(command *cobra.Command, args []string) error {

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -95,7 +95,7 @@ func (p *program) pipelineListCommand() *cobra.Command {
 }
 
 func (p *program) pipelineShowCommand() *cobra.Command {
-	var f inboxadmin.KeyFilter
+	var f operations.KeyFilter
 	command := &cobra.Command{
 		Use:     "show KEY",
 		Short:   `Show a run with the requests and results of its steps, as "ackafter show --full" does`,
@@ -115,7 +115,7 @@ func (p *program) pipelineShowCommand() *cobra.Command {
 
 func (p *program) pipelineResolveCommand() *cobra.Command {
 	var (
-		f                     inboxadmin.KeyFilter
+		f                     operations.KeyFilter
 		happened, notHappened bool
 		result                string
 	)
@@ -151,9 +151,9 @@ func (p *program) pipelineResolveCommand() *cobra.Command {
 	return command
 }
 
-func (p *program) resolve(ctx context.Context, db *database, f inboxadmin.KeyFilter, step string, o pipeline.Outcome) error {
+func (p *program) resolve(ctx context.Context, db *database, f operations.KeyFilter, step string, o pipeline.Outcome) error {
 	resolved, err := p.acting(db, "").Resolve(ctx, f, step, o)
-	count, wrongCount := errors.AsType[*inboxadmin.RunCountError](err)
+	count, wrongCount := errors.AsType[*operations.RunCountError](err)
 	switch {
 	case wrongCount && count.Runs == 0:
 		near := p.nearHint(ctx, db, inbox.Key{Tenant: f.Tenant, Consumer: f.Consumer, MessageKey: f.MessageKey})
@@ -207,7 +207,7 @@ type openCallsView struct {
 	now time.Time
 }
 
-// openCall is an inboxadmin.OpenCall as JSON.
+// openCall is an operations.OpenCall as JSON.
 type openCall struct {
 	// ID is zero if the pipeline run has no dead letter.
 	ID            int64      `json:"parked_id"`
@@ -221,7 +221,7 @@ type openCall struct {
 	Error         string     `json:"error"`
 }
 
-func newOpenCall(c *inboxadmin.OpenCall) openCall {
+func newOpenCall(c *operations.OpenCall) openCall {
 	return openCall{
 		ID: c.ParkedID, Consumer: c.Consumer, Tenant: c.Tenant, MessageKey: c.MessageKey, Step: c.Step.Name,
 		CorrelationID: c.Step.CorrelationID, Attempts: c.Step.Attempts, StartedAt: cli.JSONTime(c.Step.StartedAt), Error: c.Step.Error,

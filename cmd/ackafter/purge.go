@@ -224,7 +224,7 @@ func (p *program) countExpired(ctx context.Context, db *database, now time.Time)
 	return p.show(v)
 }
 
-// expiredKeys is an inboxadmin.ExpiredKeys as JSON.
+// expiredKeys is an operations.ExpiredKeys as JSON.
 type expiredKeys struct {
 	Consumer string    `json:"consumer"`
 	Expired  int64     `json:"expired"`

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -47,7 +47,7 @@ type record struct {
 	HTTPStatus   int    `json:"http_status,omitempty"`
 }
 
-func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
+func newRecord(r *operations.KeyRecord, now time.Time, full bool) record {
 	j := record{
 		Consumer: r.Consumer, Tenant: r.Tenant, MessageKey: r.MessageKey, Status: r.Status,
 		ProcessedAt: cli.JSONTime(r.ProcessedAt), Worker: r.Worker, Source: r.Source, MessageID: r.MessageID,
@@ -71,12 +71,12 @@ func newRecord(r *inboxadmin.KeyRecord, now time.Time, full bool) record {
 }
 
 // expired reports whether the key's retention has ended.
-func expired(r *inboxadmin.KeyRecord, now time.Time) bool {
+func expired(r *operations.KeyRecord, now time.Time) bool {
 	return !r.ExpiresAt.IsZero() && !r.ExpiresAt.After(now)
 }
 
 // writeRecord writes a record as text. With full, it includes the stored result.
-func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool) {
+func writeRecord(w io.Writer, r *operations.KeyRecord, now time.Time, full bool) {
 	_, _ = fmt.Fprintln(w, display.Printable(owner(r.Key)))
 	t := newTable(w)
 	line := func(name, value string) { t.field("  "+name, value) }
@@ -111,7 +111,7 @@ func writeRecord(w io.Writer, r *inboxadmin.KeyRecord, now time.Time, full bool)
 }
 
 // outcomeOf returns a skip with its reason, or the status of an HTTP response. It is empty for other keys.
-func outcomeOf(r *inboxadmin.KeyRecord) string {
+func outcomeOf(r *operations.KeyRecord) string {
 	if status := r.HTTPStatus(); status != 0 {
 		return fmt.Sprint("answered ", status)
 	} else if r.Skipped != "" {

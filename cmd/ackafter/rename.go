@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -33,7 +33,7 @@ JSON audit line to standard error. The exit code is 3 if there is nothing to mov
 
 func (p *program) consumerCommand() *cobra.Command {
 	var (
-		r inboxadmin.RenameRequest
+		r operations.RenameRequest
 		c confirmation
 	)
 	rename := &cobra.Command{
@@ -79,7 +79,7 @@ func (p *program) consumerCommand() *cobra.Command {
 // renamedView is what "consumer rename" shows.
 type renamedView struct {
 	repairedView
-	request inboxadmin.RenameRequest
+	request operations.RenameRequest
 }
 
 func (v renamedView) text(w io.Writer) {

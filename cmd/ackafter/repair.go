@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -77,7 +77,7 @@ type repairLine struct {
 	Complete bool `json:"complete"`
 }
 
-// repairCounts is inboxadmin.Repaired with JSON names.
+// repairCounts is operations.Repaired with JSON names.
 type repairCounts struct {
 	Keys      int `json:"keys"`
 	Parked    int `json:"parked"`
@@ -119,7 +119,7 @@ type repairedView struct {
 	repairCounts
 }
 
-func newRepairedView(r inboxadmin.Repaired, done bool) repairedView {
+func newRepairedView(r operations.Repaired, done bool) repairedView {
 	return repairedView{done, repairCounts(r)}
 }
 

@@ -75,7 +75,7 @@ type undoneKeysView struct {
 	path string
 }
 
-// undoneKey is an inboxadmin.UndoneKey as JSON.
+// undoneKey is an operations.UndoneKey as JSON.
 type undoneKey struct {
 	Tenant     string    `json:"tenant,omitempty"`
 	MessageKey string    `json:"message_key"`

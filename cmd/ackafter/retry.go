@@ -4,9 +4,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // batchesHelp is part of the help of "dead retry" and "dead discard".
@@ -71,7 +71,7 @@ func (p *program) deadRetryCommand() *cobra.Command {
 			if skipOutside && namesThem {
 				return cli.Usagef("--skip-outside-window cannot be used with IDs or with --reason %q", inbox.ReasonOutsideWindow)
 			}
-			req := inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: ids, DryRun: dryRun, KeepOutsideWindow: skipOutside}
+			req := operations.BulkRequest{Action: operations.Retry, IDs: ids, DryRun: dryRun, KeepOutsideWindow: skipOutside}
 			return p.applyBulk(command.Context(), req, selected, rate, yes)
 		},
 	}

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // "dead retry --replay" stays close to the consumer, as the replay did, because live messages wait for the retried ones.
@@ -19,9 +19,9 @@ const (
 )
 
 // keepPaceWithConsumer returns an AfterBatch that waits until at most half a batch is left, unless the consumer is stopped.
-func (r *bulkRun) keepPaceWithConsumer() func(context.Context, inboxadmin.BulkResult) error {
+func (r *bulkRun) keepPaceWithConsumer() func(context.Context, operations.BulkResult) error {
 	retried := driver.ParkedFilter{State: driver.ParkedRetry, Error: r.req.Filter.Error, Limit: 2 * replayRetryBatch}
-	return func(ctx context.Context, sofar inboxadmin.BulkResult) error {
+	return func(ctx context.Context, sofar operations.BulkResult) error {
 		fewest := retried.Limit
 		progress := r.p.Clock()
 		for r.p.Clock().Sub(progress) < pacePatience {

@@ -10,12 +10,12 @@ import (
 	"github.com/mattn/go-isatty"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // warnBeforeRetry warns if a retry may run an event twice. At a terminal it then asks, unless the user has confirmed already.
-func (p *program) warnBeforeRetry(ctx context.Context, db *database, req inboxadmin.BulkRequest, confirmed bool) error {
+func (p *program) warnBeforeRetry(ctx context.Context, db *database, req operations.BulkRequest, confirmed bool) error {
 	req.DryRun = true
 	selected, err := db.admin.Apply(ctx, req)
 	if err != nil {
@@ -31,7 +31,7 @@ func (p *program) warnBeforeRetry(ctx context.Context, db *database, req inboxad
 }
 
 // retryWarning returns the lines of the warning for the result of a dry run, or "".
-func retryWarning(req *inboxadmin.BulkRequest, selected *inboxadmin.BulkResult, confirmed bool) string {
+func retryWarning(req *operations.BulkRequest, selected *operations.BulkResult, confirmed bool) string {
 	var text string
 	confirmedByReason := confirmed && req.Filter.Reason == inbox.ReasonOutsideWindow
 	isDeliberate := len(req.IDs) > 0 || confirmedByReason

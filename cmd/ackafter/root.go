@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // environmentURL is the variable that supplies the default of --database.
@@ -78,7 +78,7 @@ func (p *program) rootCommand() *cobra.Command {
 	flags.BoolVar(&p.json, "json", false, "print JSON")
 	durationFlag(flags, &p.Timeout, "timeout", defaultTimeout, "time limit of the command, or of each database call in commands that work in batches; must be positive")
 	flags.StringVar(&p.user, "user", "", "`name` that is stored with a change (default: $"+environmentUser+", or the system's user)")
-	durationFlag(flags, &p.actionRetention, "action-retention", inboxadmin.DefaultActionRetention, "how long the record of a change is kept; must be positive")
+	durationFlag(flags, &p.actionRetention, "action-retention", operations.DefaultActionRetention, "how long the record of a change is kept; must be positive")
 	root.Flags().Bool("version", false, `print the version, like "ackafter version"`)
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
 	root.AddCommand(p.replayCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand(), p.actionsCommand())

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -44,7 +44,7 @@ The exit code is 3 if no key is exactly KEY, or with --prefix if no key begins w
 
 func (p *program) showCommand() *cobra.Command {
 	var (
-		f            inboxadmin.KeyFilter
+		f            operations.KeyFilter
 		full, prefix bool
 		limit        int
 	)
@@ -84,12 +84,12 @@ func (p *program) showCommand() *cobra.Command {
 	return command
 }
 
-func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFilter, full bool, now time.Time) error {
+func (p *program) showKey(ctx context.Context, db *database, f operations.KeyFilter, full bool, now time.Time) error {
 	history, err := db.admin.History(ctx, f)
 	if err != nil {
 		return err
 	}
-	if events := history.Similar.Keys; history.Similar.Match == inboxadmin.MatchEvent && len(events) == 1 {
+	if events := history.Similar.Keys; history.Similar.Match == operations.MatchEvent && len(events) == 1 {
 		f.MessageKey = events[0].MessageKey
 		if history, err = db.admin.History(ctx, f); err != nil {
 			return err
@@ -109,7 +109,7 @@ func (p *program) showKey(ctx context.Context, db *database, f inboxadmin.KeyFil
 }
 
 // showNothing reports a search that found no key. It shows the empty view only as JSON.
-func (p *program) showNothing(ctx context.Context, db *database, f inboxadmin.KeyFilter, empty view, headline string) error {
+func (p *program) showNothing(ctx context.Context, db *database, f operations.KeyFilter, empty view, headline string) error {
 	horizons, err := db.admin.Horizons(ctx, f.Consumer)
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func (p *program) showNothing(ctx context.Context, db *database, f inboxadmin.Ke
 }
 
 // searched names the key of f, with its consumer and tenant.
-func searched(f inboxadmin.KeyFilter) string {
+func searched(f operations.KeyFilter) string {
 	text := quoted(display.Shortened(f.MessageKey, 200))
 	if f.Consumer != "" {
 		text += " for consumer " + quoted(f.Consumer)
@@ -139,7 +139,7 @@ func searched(f inboxadmin.KeyFilter) string {
 }
 
 // consumersHint says how the consumers build their keys, and how far those were purged.
-func consumersHint(consumers []inboxadmin.Consumer, horizons []inbox.Horizon) string {
+func consumersHint(consumers []operations.Consumer, horizons []inbox.Horizon) string {
 	if len(consumers) == 0 {
 		return "\nNo consumer has ever run with this database."
 	}

@@ -10,15 +10,15 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // showPrefix lists the keys that begin with f.MessageKey.
-func (p *program) showPrefix(ctx context.Context, db *database, f inboxadmin.KeyFilter, limit int, now time.Time) error {
-	found, err := db.admin.Search(ctx, inboxadmin.SearchRequest{
-		Text: f.MessageKey, Consumer: f.Consumer, Tenant: f.Tenant, Match: inboxadmin.MatchPrefix, Limit: limit,
+func (p *program) showPrefix(ctx context.Context, db *database, f operations.KeyFilter, limit int, now time.Time) error {
+	found, err := db.admin.Search(ctx, operations.SearchRequest{
+		Text: f.MessageKey, Consumer: f.Consumer, Tenant: f.Tenant, Match: operations.MatchPrefix, Limit: limit,
 	})
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func (p *program) showPrefix(ctx context.Context, db *database, f inboxadmin.Key
 // prefixView is what "show --prefix" shows.
 type prefixView struct {
 	prefix string
-	found  inboxadmin.SearchResult
+	found  operations.SearchResult
 	now    time.Time
 }
 
@@ -52,7 +52,7 @@ func (v *prefixView) text(w io.Writer) {
 	}
 }
 
-// keyMatch is an inboxadmin.FoundKey as JSON.
+// keyMatch is an operations.FoundKey as JSON.
 type keyMatch struct {
 	Consumer   string `json:"consumer"`
 	Tenant     string `json:"tenant,omitempty"`
@@ -66,7 +66,7 @@ type keyMatch struct {
 	Discarded int `json:"discarded"`
 }
 
-func newKeyMatches(found inboxadmin.SearchResult) []keyMatch {
+func newKeyMatches(found operations.SearchResult) []keyMatch {
 	matches := make([]keyMatch, len(found.Keys))
 	for i, k := range found.Keys {
 		matches[i] = keyMatch{
@@ -78,11 +78,11 @@ func newKeyMatches(found inboxadmin.SearchResult) []keyMatch {
 }
 
 // hasMore reports whether the search stopped at its limit.
-func hasMore(found inboxadmin.SearchResult) bool { return found.Next != inbox.Key{} }
+func hasMore(found operations.SearchResult) bool { return found.Next != inbox.Key{} }
 
 // writeMatches writes one line per key. It does not cut long keys, because the user passes one to "show" next.
-func writeMatches(w io.Writer, found inboxadmin.SearchResult, now time.Time) {
-	tenants := slices.ContainsFunc(found.Keys, func(k inboxadmin.FoundKey) bool { return k.Tenant != "" })
+func writeMatches(w io.Writer, found operations.SearchResult, now time.Time) {
+	tenants := slices.ContainsFunc(found.Keys, func(k operations.FoundKey) bool { return k.Tenant != "" })
 	t := newTable(w)
 	row := func(key, consumer, tenant, state, when string) {
 		if tenants {
@@ -100,7 +100,7 @@ func writeMatches(w io.Writer, found inboxadmin.SearchResult, now time.Time) {
 }
 
 // matchState summarizes a key, as in "handled, 2 dead".
-func matchState(k *inboxadmin.FoundKey) string {
+func matchState(k *operations.FoundKey) string {
 	var parts []string
 	switch k.Status {
 	case "":

@@ -9,20 +9,20 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // keyView is what "show" shows.
 type keyView struct {
 	key     string
-	records []inboxadmin.KeyRecord
+	records []operations.KeyRecord
 	parked  []driver.ParkedRecord
-	actions []inboxadmin.PastAction
-	running []inboxadmin.RunningKey
-	similar inboxadmin.SearchResult
+	actions []operations.PastAction
+	running []operations.RunningKey
+	similar operations.SearchResult
 	now     time.Time
 	full    bool
 }
@@ -94,7 +94,7 @@ func (v *keyView) history(w io.Writer) {
 			writeSteps(w, r.Steps, v.now, v.full)
 		}
 	}
-	if slices.ContainsFunc(v.records, func(r inboxadmin.KeyRecord) bool { return r.Shortened }) {
+	if slices.ContainsFunc(v.records, func(r operations.KeyRecord) bool { return r.Shortened }) {
 		_, _ = fmt.Fprintln(w, "\nThis is the shortened form of a long key. To see its steps and replays, pass the full key.")
 	}
 	if n := v.countExpired(); n > 0 {
@@ -187,7 +187,7 @@ func (v *keyView) parkedOf(k inbox.Key) string {
 }
 
 // window describes the end of a key's window.
-func window(r *inboxadmin.KeyRecord, now time.Time) string {
+func window(r *operations.KeyRecord, now time.Time) string {
 	switch {
 	case r.ExpiresAt.IsZero():
 		return "forever"

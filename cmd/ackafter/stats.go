@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 const statsHelp = `Show the size and activity of the inbox, by consumer: keys, expired keys that are not
@@ -71,7 +71,7 @@ func (p *program) showStats(ctx context.Context, db *database, consumer string, 
 	return p.show(v)
 }
 
-// stats is inboxadmin.Stats as JSON.
+// stats is operations.Stats as JSON.
 type stats struct {
 	Rows      int64           `json:"rows"`
 	Estimated bool            `json:"estimated"`
@@ -125,7 +125,7 @@ type consumerStats struct {
 	consumerState
 }
 
-func newConsumerStats(c *inboxadmin.ConsumerStats, all *inboxadmin.Stats) consumerStats {
+func newConsumerStats(c *operations.ConsumerStats, all *operations.Stats) consumerStats {
 	state := all.States[c.Name]
 	j := consumerStats{
 		Consumer: c.Name, KeyDefinition: c.KeyDefinition, LastSeen: cli.JSONTime(c.LastSeen), Instances: c.Instances,

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -45,7 +45,7 @@ type destinationState struct {
 	stateCause
 }
 
-func newDestinationStates(s *inboxadmin.Stats) []destinationState {
+func newDestinationStates(s *operations.Stats) []destinationState {
 	all := []destinationState{}
 	for _, d := range workstate.Destinations(s.Relays, s.Pauses) {
 		all = append(all, destinationState{d.Name, d.State, cli.JSONTime(d.Since), d.NotPaused, stateCause{d.Reason, d.Error}})
@@ -53,7 +53,7 @@ func newDestinationStates(s *inboxadmin.Stats) []destinationState {
 	return all
 }
 
-// runningKey is an inboxadmin.RunningKey as JSON.
+// runningKey is an operations.RunningKey as JSON.
 type runningKey struct {
 	Consumer   string     `json:"consumer"`
 	Tenant     string     `json:"tenant,omitempty"`
@@ -61,7 +61,7 @@ type runningKey struct {
 	Since      *time.Time `json:"since"`
 }
 
-// consumerState is an inboxadmin.ConsumerState as JSON.
+// consumerState is an operations.ConsumerState as JSON.
 type consumerState struct {
 	State     driver.WorkState `json:"state"` // empty: no instance reports
 	Since     *time.Time       `json:"state_since"`
@@ -84,7 +84,7 @@ func newInstances(reports []driver.Instance) []instance {
 	return all
 }
 
-func newConsumerState(c *inboxadmin.ConsumerState) consumerState {
+func newConsumerState(c *operations.ConsumerState) consumerState {
 	j := consumerState{State: c.State, Since: cli.JSONTime(c.Since), Running: []runningKey{}, Reports: newInstances(c.Reports)}
 	j.NotPaused = c.NotPaused
 	j.stateCause = stateCause{c.Reason, c.Error}
@@ -104,7 +104,7 @@ const shownKeys = 3
 func (s *statsView) writeStates(w io.Writer) {
 	type row struct {
 		Name string
-		inboxadmin.ConsumerState
+		operations.ConsumerState
 	}
 	var rows []row
 	for i := range s.Consumers {

@@ -5,13 +5,13 @@ import (
 	"io"
 	"slices"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // writeUndone lists only the consumers that have undone keys.
 func (s *statsView) writeUndone(w io.Writer) {
-	affected := slices.DeleteFunc(slices.Clone(s.Consumers), func(c inboxadmin.ConsumerStats) bool { return c.Undone == 0 })
+	affected := slices.DeleteFunc(slices.Clone(s.Consumers), func(c operations.ConsumerStats) bool { return c.Undone == 0 })
 	if len(affected) > 0 {
 		_, _ = fmt.Fprintln(w)
 		t := newTable(w)

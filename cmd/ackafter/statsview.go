@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // statsView is what "stats" shows.
 type statsView struct {
-	inboxadmin.Stats
+	operations.Stats
 	partitions, ofOneConsumer bool
 	horizons                  []inbox.Horizon
 	now                       time.Time
@@ -99,7 +99,7 @@ func (s *statsView) writeUnfinished(w io.Writer) {
 	if s.UnfinishedUnknown {
 		_, _ = fmt.Fprintln(w, "\nUnfinished runs are not counted, because there are too many steps or this role may not read them. See \"ackafter pipeline list\".")
 	}
-	affected := slices.DeleteFunc(slices.Clone(s.Consumers), func(c inboxadmin.ConsumerStats) bool { return c.Unfinished+c.Notices == 0 })
+	affected := slices.DeleteFunc(slices.Clone(s.Consumers), func(c operations.ConsumerStats) bool { return c.Unfinished+c.Notices == 0 })
 	if len(affected) == 0 {
 		return
 	}
@@ -168,7 +168,7 @@ func since(t, now time.Time) string {
 	return display.Distance(t, now)
 }
 
-func retentionText(c *inboxadmin.ConsumerStats) string {
+func retentionText(c *operations.ConsumerStats) string {
 	switch {
 	case !c.Registered:
 		return "never ran"

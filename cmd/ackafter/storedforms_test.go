@@ -14,8 +14,8 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -55,7 +55,7 @@ func loadForms(t *testing.T, dialect string) *terminal {
 
 func checkStoredForms[Tx any](term *terminal, store fullStore[Tx], replayID string) {
 	d := &storedData[Tx]{terminal: term, store: store, ran: make(chan *broker.Message, 100)}
-	admin, err := inboxadmin.New(store, term.fixtureDB(), nil)
+	admin, err := operations.New(store, term.fixtureDB(), nil)
 	noError(term.t, err)
 	d.reportedLanes(admin)
 	d.interruptedReplay(admin, replayID)
@@ -97,11 +97,11 @@ func replayedOrder(id string) *broker.Message {
 }
 
 // reportedLanes makes the stopped instance of "billing" live, so that a replay relies on the stored report alone.
-func (d *storedData[Tx]) reportedLanes(admin *inboxadmin.Admin) {
+func (d *storedData[Tx]) reportedLanes(admin *operations.Admin) {
 	t := d.t
 	d.exec("update inbox_instances set stopped = 0 where consumer = 'billing'")
 	d.setTime("inbox_instances", "beat_at", time.Now().Add(time.Hour))
-	replay, err := admin.StartReplay(t.Context(), inboxadmin.ReplayRequest{Consumer: "billing"})
+	replay, err := admin.StartReplay(t.Context(), operations.ReplayRequest{Consumer: "billing"})
 	noError(t, err)
 	foreign := replayedOrder("R9")
 	foreign.Source = "file:orders"
@@ -109,12 +109,12 @@ func (d *storedData[Tx]) reportedLanes(admin *inboxadmin.Admin) {
 		t.Errorf("a message with a key: %v", err)
 	}
 	foreign.Key = nil
-	if err := replay.Check(foreign); !errors.Is(err, inboxadmin.ErrUnknownLane) {
+	if err := replay.Check(foreign); !errors.Is(err, operations.ErrUnknownLane) {
 		t.Errorf("a message without a key: %v, want an unknown lane", err)
 	}
 }
 
-func (d *storedData[Tx]) interruptedReplay(admin *inboxadmin.Admin, replayID string) {
+func (d *storedData[Tx]) interruptedReplay(admin *operations.Admin, replayID string) {
 	t := d.t
 	if ids := d.ids("--replay", replayID); !slices.Equal(ids, []int64{8}) {
 		t.Errorf("the replay has the dead letters %v", ids)
@@ -124,7 +124,7 @@ func (d *storedData[Tx]) interruptedReplay(admin *inboxadmin.Admin, replayID str
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	// With a lane, the new message would wait for the transactions of other tests.
-	replay, err := admin.StartReplay(ctx, inboxadmin.ReplayRequest{Consumer: "billing", From: "file:orders", Selection: "all", Unordered: true})
+	replay, err := admin.StartReplay(ctx, operations.ReplayRequest{Consumer: "billing", From: "file:orders", Selection: "all", Unordered: true})
 	noError(t, err)
 	if id := replay.Status().ID; id != replayID {
 		t.Fatalf("the replay has the new id %s", id)

@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 const uiHelp = `Serve a web dashboard for the database, and print its URL. It shows each consumer's
@@ -102,7 +102,7 @@ func (p *program) uiConfig(command *cobra.Command, f *uiFlags) inboxui.Config {
 }
 
 // runUI serves the dashboard until ctx is canceled.
-func (p *program) runUI(ctx context.Context, admin *inboxadmin.Admin, access *uiAccess, cfg inboxui.Config) error {
+func (p *program) runUI(ctx context.Context, admin *operations.Admin, access *uiAccess, cfg inboxui.Config) error {
 	handler, err := uiHandler(admin, access, cfg)
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (p *program) runUI(ctx context.Context, admin *inboxadmin.Admin, access *ui
 }
 
 // uiHandler returns the dashboard behind the access rules. It sets cfg.User.
-func uiHandler(admin *inboxadmin.Admin, access *uiAccess, cfg inboxui.Config) (http.Handler, error) {
+func uiHandler(admin *operations.Admin, access *uiAccess, cfg inboxui.Config) (http.Handler, error) {
 	cfg.User = access.user
 	dashboard, err := inboxui.New(admin, &cfg)
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/cli/dburl"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // The terminal has no database, so a command line that passes the access rules stops at that, and never listens.
@@ -97,7 +97,7 @@ func TestUIAccess(t *testing.T) {
 	}
 }
 
-func emptyAdmin(t *testing.T) *inboxadmin.Admin {
+func emptyAdmin(t *testing.T) *operations.Admin {
 	t.Helper()
 	term := onSQLite(t)
 	term.must("migrate", "up")

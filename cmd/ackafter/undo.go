@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -54,7 +54,7 @@ func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error
 		if err != nil {
 			return err
 		}
-		done, err := p.actingUnless(!f.yes, db, f.note).Undo(ctx, inboxadmin.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
+		done, err := p.actingUnless(!f.yes, db, f.note).Undo(ctx, operations.UndoRequest{Consumer: f.consumer, Tenant: f.tenant, MessageKeys: keys, DryRun: !f.yes})
 		if errors.Is(err, inbox.ErrNotFound) && len(keys) == 1 {
 			err = fmt.Errorf("%w%s", err, p.nearHint(ctx, db, inbox.Key{Tenant: f.tenant, Consumer: f.consumer, MessageKey: keys[0]}))
 		}

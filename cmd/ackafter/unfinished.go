@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -20,7 +20,7 @@ type unfinishedView struct {
 	Notices    []notice         `json:"notices,omitempty"`
 }
 
-// unfinishedCall is an inboxadmin.UnfinishedCall as JSON.
+// unfinishedCall is an operations.UnfinishedCall as JSON.
 type unfinishedCall struct {
 	Consumer      string     `json:"consumer"`
 	Tenant        string     `json:"tenant,omitempty"`
@@ -31,7 +31,7 @@ type unfinishedCall struct {
 	ExpiresAt     *time.Time `json:"expires_at"` // null: never
 }
 
-// notice is an inboxadmin.Notice as JSON.
+// notice is an operations.Notice as JSON.
 type notice struct {
 	ID            string    `json:"id"`
 	Consumer      string    `json:"consumer"`
@@ -40,12 +40,12 @@ type notice struct {
 	StartedAt     time.Time `json:"started_at"`
 }
 
-func newNotice(n *inboxadmin.Notice) notice {
+func newNotice(n *operations.Notice) notice {
 	return notice{ID: n.ID, Consumer: n.Consumer, Step: n.Step, CorrelationID: n.CorrelationID, StartedAt: n.StartedAt.UTC()}
 }
 
 // readUnfinished reads the notices last, because a purge may turn a call into a notice meanwhile.
-func (v *unfinishedView) readUnfinished(ctx context.Context, admin *inboxadmin.Admin, consumer string, limit int) error {
+func (v *unfinishedView) readUnfinished(ctx context.Context, admin *operations.Admin, consumer string, limit int) error {
 	calls, err := admin.UnfinishedCalls(ctx, consumer, limit)
 	if err != nil {
 		return err

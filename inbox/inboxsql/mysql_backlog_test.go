@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 )
 
@@ -59,9 +59,9 @@ func TestMySQLBacklog(t *testing.T) {
 			check("Purge", err)
 		}
 		r.exec("truncate inbox_parked") // A search reads all of it on every database.
-		admin, err := inboxadmin.New(r.store, r.db, nil)
+		admin, err := operations.New(r.store, r.db, nil)
 		r.must(err)
-		_, err = admin.Search(ctx, inboxadmin.SearchRequest{Text: "k999"})
+		_, err = admin.Search(ctx, operations.SearchRequest{Text: "k999"})
 		check("Search", err)
 	})
 }

@@ -4,18 +4,18 @@ import (
 	"context"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // actions is the data of the template "past actions".
 type actions struct {
-	Rows []inboxadmin.PastAction
+	Rows []operations.PastAction
 	Next string // the id below which the next page begins, if there is one
 }
 
 func getActions(ctx context.Context, r *request) (_ response, err error) {
 	q := r.query
-	f := inboxadmin.ActionFilter{
+	f := operations.ActionFilter{
 		Key: inbox.Key{Tenant: q.Get("tenant"), Consumer: q.Get("consumer"), MessageKey: q.Get("key")}, Destination: q.Get("destination"), Limit: pageSize + 1,
 		Fold: true,
 	}
@@ -43,7 +43,7 @@ var actionTitles = map[string]string{
 	"outbox retry": "Outbox message retried", "outbox discard": "Outbox message discarded",
 }
 
-func (r *request) actionEvent(x *inboxadmin.PastAction) event {
+func (r *request) actionEvent(x *operations.PastAction) event {
 	title, known := actionTitles[x.Action]
 	if !known {
 		title = x.Action

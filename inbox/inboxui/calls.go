@@ -11,19 +11,19 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/pipeline"
 )
 
 // calls is the data of the template "calls".
 type calls struct {
-	Calls []inboxadmin.OpenCall
+	Calls []operations.OpenCall
 	// More reports that the list may be incomplete.
 	More bool
 
-	Unfinished []inboxadmin.UnfinishedCall
-	Notices    []inboxadmin.Notice
+	Unfinished []operations.UnfinishedCall
+	Notices    []operations.Notice
 	// These are like More.
 	MoreUnfinished, MoreNotices bool
 }
@@ -127,7 +127,7 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 		o.Result = json.RawMessage(result)
 	}
 	finished := r.logAction(ctx, "resolve", append(keyAttrs(k), slog.String("step", step), slog.Bool("happened", o.Happened))...)
-	var resolved inboxadmin.Resolved
+	var resolved operations.Resolved
 	err = r.withDatabase(ctx, func(ctx context.Context) error {
 		x, err := r.openStep(ctx, k, step)
 		if err != nil {

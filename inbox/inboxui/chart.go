@@ -3,7 +3,7 @@ package inboxui
 import (
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // chart is a bar chart of handled messages, with the failed ones on top. Its SVG is one unit wide for each bar, and
@@ -23,7 +23,7 @@ type bar struct {
 
 type segment struct{ Top, Height, Count int64 }
 
-func newChart(a *inboxadmin.Activity, consumer string) *chart {
+func newChart(a *operations.Activity, consumer string) *chart {
 	if len(a.Handled[consumer])+len(a.Failed[consumer]) == 0 {
 		return nil
 	}

@@ -18,7 +18,7 @@ type Config struct {
 	// pause, resume and retire. It requires User. Default: the dashboard is read-only.
 	AllowActions bool
 
-	// AllowCorrections also lets users edit the body of a dead letter and retry it; see inboxadmin.Admin.Correct.
+	// AllowCorrections also lets users edit the body of a dead letter and retry it; see operations.Admin.Correct.
 	// It requires AllowActions and ShowBodies. Default false.
 	AllowCorrections bool
 

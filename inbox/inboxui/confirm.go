@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -26,7 +26,7 @@ const (
 
 // confirmation is the data of the template "confirm".
 type confirmation struct {
-	inboxadmin.Preview
+	operations.Preview
 	Discard bool
 	Verb    string
 	// Sample is the message, if there is only one id.
@@ -40,16 +40,16 @@ type confirmation struct {
 }
 
 // action returns the parameter "action".
-func (r *request) action() (inboxadmin.Action, error) {
-	action := inboxadmin.Action(r.query.Get("action"))
-	if action != inboxadmin.Retry && action != inboxadmin.Discard {
+func (r *request) action() (operations.Action, error) {
+	action := operations.Action(r.query.Get("action"))
+	if action != operations.Retry && action != operations.Discard {
 		return action, failf(http.StatusBadRequest, `The parameter "action" must be retry or discard.`)
 	}
 	return action, nil
 }
 
 // bulkRequest returns the action and the messages that the URL names, as they were at the time shown.
-func (r *request) bulkRequest(shown time.Time) (req inboxadmin.BulkRequest, err error) {
+func (r *request) bulkRequest(shown time.Time) (req operations.BulkRequest, err error) {
 	req.Shown = shown
 	req.KeepOutsideWindow = true
 	if req.Action, err = r.action(); err != nil {
@@ -90,7 +90,7 @@ func getConfirm(ctx context.Context, r *request) (response, error) {
 		return nil, err
 	}
 	v := confirmation{Verb: "Retry", ByID: req.IDs != nil, Back: r.filtered("messages")}
-	v.Discard = req.Action == inboxadmin.Discard
+	v.Discard = req.Action == operations.Discard
 	if v.Discard {
 		v.Verb = "Discard"
 	}
@@ -124,7 +124,7 @@ func getConfirm(ctx context.Context, r *request) (response, error) {
 }
 
 // SkippedText says why an action leaves messages alone.
-func (confirmation) SkippedText(s inboxadmin.Skipped) string {
+func (confirmation) SkippedText(s operations.Skipped) string {
 	count := display.Plural(int64(s.Count), "message")
 	if adviceFor(inbox.Reason(s.Reason)) != "" {
 		return "Left out: " + count + " with the reason “" + string(s.Reason) + "”. A retry could run them twice, so retry their group separately."
@@ -193,7 +193,7 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 
 // fixOldest fixes the last message of a request for only the oldest ones. It returns an error if the selection
 // has changed, because a repeated request would then take the next ones.
-func (r *request) fixOldest(ctx context.Context, req *inboxadmin.BulkRequest) error {
+func (r *request) fixOldest(ctx context.Context, req *operations.BulkRequest) error {
 	shown, _ := positive(r.query, "count") // Zero if the URL has none.
 	if int64(req.Limit) >= shown {
 		return nil
@@ -207,7 +207,7 @@ func (r *request) fixOldest(ctx context.Context, req *inboxadmin.BulkRequest) er
 }
 
 // confirmedRequest is bulkRequest with the fields of the posted form.
-func (r *request) confirmedRequest() (req inboxadmin.BulkRequest, note string, err error) {
+func (r *request) confirmedRequest() (req operations.BulkRequest, note string, err error) {
 	var shown time.Time
 	if !r.query.Has("id") || r.query.Has("before") {
 		before, err := positive(r.query, "before")
@@ -222,10 +222,10 @@ func (r *request) confirmedRequest() (req inboxadmin.BulkRequest, note string, e
 	req.Intercept = func(ctx context.Context, _ int, call func(context.Context) error) error {
 		return r.withDatabase(ctx, call)
 	}
-	if note, err = r.note(req.Action == inboxadmin.Discard); err != nil {
+	if note, err = r.note(req.Action == operations.Discard); err != nil {
 		return req, "", err
 	}
-	if req.Action == inboxadmin.Discard {
+	if req.Action == operations.Discard {
 		req.Note = r.user + ": " + note
 	}
 	if req.IDs != nil {

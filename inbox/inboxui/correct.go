@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // maxCorrected is the largest body that the form takes. Its encoding must fit maxForm.
@@ -90,7 +90,7 @@ func postCorrect(ctx context.Context, r *request) (next string, err error) {
 			return 1, r.admin.As(r.user, note).Correct(ctx, p, body)
 		})
 	})
-	if errors.Is(err, inboxadmin.ErrNotCorrectable) {
+	if errors.Is(err, operations.ErrNotCorrectable) {
 		return "", &statusError{status: http.StatusConflict, Text: "The correction was refused, so nothing was changed. Go back to edit it.", Detail: err.Error()}
 	}
 	return next, err

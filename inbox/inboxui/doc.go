@@ -32,7 +32,7 @@
 // A timeline shows the last error only until the message succeeds. Retrying a dead letter resets
 // its number of attempts, and resolving a call adds one. A conflict names its differing fields only
 // with fingerprint.JSON, Fields or Without. The charts have the limits of
-// inboxadmin.Admin.Activity, and in a large inbox they omit consumers that only call Store.Claim.
+// operations.Admin.Activity, and in a large inbox they omit consumers that only call Store.Claim.
 //
 // # Load on the database
 //
@@ -40,5 +40,5 @@
 // connections. The overview reads at most 200,000 rows for each figure, and marks a larger backlog
 // with ≥. The page of dead letters reads the newest 200,000 of a state, but a confirmation reads
 // the errors of all that it selects. The page of open calls reads all pipeline steps, and may read
-// all keys. For a search, see inboxadmin.Admin.Search.
+// all keys. For a search, see operations.Admin.Search.
 package inboxui

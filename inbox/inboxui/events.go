@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -36,7 +36,7 @@ type event struct {
 type fact struct{ Name, Value string }
 
 // recordEvents returns the events of a claimed key.
-func (r *request) recordEvents(k *inboxadmin.KeyRecord) []event {
+func (r *request) recordEvents(k *operations.KeyRecord) []event {
 	first := event{At: k.ProcessedAt, Title: "Handled", Tone: "good", Contents: []*content{r.content("Result", k.Result)}, Facts: []fact{
 		{"Instance", k.Worker}, {"From", display.Place(k.Source, k.Position.String())}, {"Message id", k.MessageID},
 		{"Event time", display.Moment(k.EventTime, r.now)}, {"Trace id", k.TraceID}, {"Attempts", strconv.Itoa(k.Attempts)},

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
@@ -56,10 +56,10 @@ func (r *request) nearKeys(ctx context.Context, rows int) (keys []string) {
 		return nil
 	}
 	q := r.query
-	found, _ := r.admin.Search(ctx, inboxadmin.SearchRequest{
-		Text: q.Get("key"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: inboxadmin.MatchNear, Limit: pageSize,
+	found, _ := r.admin.Search(ctx, operations.SearchRequest{
+		Text: q.Get("key"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: operations.MatchNear, Limit: pageSize,
 	})
-	return display.OtherKeys(q.Get("key"), found.Keys, func(k inboxadmin.FoundKey) string { return k.MessageKey })
+	return display.OtherKeys(q.Get("key"), found.Keys, func(k operations.FoundKey) string { return k.MessageKey })
 }
 
 // period returns the times of the parameters "since" and "until". Ages count back from now.

@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
 
@@ -28,7 +28,7 @@ var securityHeaders = map[string]string{
 
 // dashboard is the handler that New returns.
 type dashboard struct {
-	admin       *inboxadmin.Admin
+	admin       *operations.Admin
 	cfg         Config
 	origins     *http.CrossOriginProtection
 	templates   *template.Template
@@ -41,7 +41,7 @@ type dashboard struct {
 //
 // New does not query the database. It returns an error for a nil admin, and one that names the field
 // for an invalid Config.
-func New(admin *inboxadmin.Admin, cfg *Config) (http.Handler, error) {
+func New(admin *operations.Admin, cfg *Config) (http.Handler, error) {
 	if admin == nil {
 		return nil, errors.New("inboxui: admin: must not be nil")
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // maxTimelines limits the key page, which has one timeline for each tenant and consumer with the key.
@@ -22,7 +22,7 @@ type keyHistory struct {
 	Timelines []*timeline
 	More      bool
 	// Found has longer keys that begin with Key.
-	Found []inboxadmin.FoundKey
+	Found []operations.FoundKey
 	// Behind names the consumers that may not have reached the message, with their states.
 	Behind []string
 	// OfEvent means that Found has the webhooks with Key as their event id.
@@ -32,7 +32,7 @@ type keyHistory struct {
 // timeline is the history of a key in one tenant and consumer.
 type timeline struct {
 	inbox.Key
-	Record *inboxadmin.KeyRecord // nil if it has only parked messages
+	Record *operations.KeyRecord // nil if it has only parked messages
 	Events []event               // oldest first
 }
 
@@ -43,7 +43,7 @@ func (t *timeline) OverHTTP() bool {
 }
 
 func getKey(ctx context.Context, r *request) (response, error) {
-	f := inboxadmin.KeyFilter{MessageKey: r.query.Get("key"), Consumer: r.query.Get("consumer"), Tenant: r.query.Get("tenant"), Limit: maxTimelines}
+	f := operations.KeyFilter{MessageKey: r.query.Get("key"), Consumer: r.query.Get("consumer"), Tenant: r.query.Get("tenant"), Limit: maxTimelines}
 	if f.MessageKey == "" {
 		return nil, failf(http.StatusBadRequest, `The parameter "key" is missing.`)
 	}
@@ -51,7 +51,7 @@ func getKey(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := keyHistory{Key: f.MessageKey, More: history.More, Found: history.Similar.Keys, OfEvent: history.Similar.Match == inboxadmin.MatchEvent}
+	v := keyHistory{Key: f.MessageKey, More: history.More, Found: history.Similar.Keys, OfEvent: history.Similar.Match == operations.MatchEvent}
 	for i := range history.Records {
 		record := &history.Records[i]
 		v.Timelines = append(v.Timelines, &timeline{Key: record.Key, Record: record, Events: r.recordEvents(record)})
@@ -79,7 +79,7 @@ func getKey(ctx context.Context, r *request) (response, error) {
 }
 
 // consumersBehind names the selected consumers that do not keep up, with their states.
-func (r *request) consumersBehind(states map[string]inboxadmin.ConsumerState) (behind []string) {
+func (r *request) consumersBehind(states map[string]operations.ConsumerState) (behind []string) {
 	for name, s := range states {
 		mayBeBehind := stateTones[s.State] != "good" && s.State != "" && s.State != driver.Retired
 		if mayBeBehind && name == cmp.Or(r.query.Get("consumer"), name) {
@@ -97,7 +97,7 @@ var firstPart = regexp.MustCompile(`(?s)^(?:\\.|[^|])+`)
 func (v *keyHistory) FirstPart() string { return cmp.Or(firstPart.FindString(v.Key), v.Key) }
 
 // addAction puts an action on its timeline. An erasure with an empty tenant or consumer goes on each timeline that it covers.
-func (v *keyHistory) addAction(x *inboxadmin.PastAction, e event) {
+func (v *keyHistory) addAction(x *operations.PastAction, e event) {
 	added := false
 	for _, t := range v.Timelines {
 		covered := t.Tenant == cmp.Or(x.Tenant, t.Tenant) && t.Consumer == cmp.Or(x.Consumer, t.Consumer)

@@ -15,9 +15,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/idempotency"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 	"github.com/ackafter/ackafter/webhook"
@@ -341,7 +341,7 @@ func TestCorrectionOfAMessageThatIsStillRetried(t *testing.T) {
 
 		form.submit("body", right, "note", "typo").shows(ok, "Corrected")
 		form.submit("body", `{"order":"1"}`, "note", "typo").shows(http.StatusConflict, "after you opened")
-		if err := s.admin.As("bob", "typo").Correct(t.Context(), stale, []byte(`{"order":"1"}`)); !errors.Is(err, inboxadmin.ErrNotCorrectable) {
+		if err := s.admin.As("bob", "typo").Correct(t.Context(), stale, []byte(`{"order":"1"}`)); !errors.Is(err, operations.ErrNotCorrectable) {
 			t.Errorf("a second correction of the original: %v", err)
 		}
 		s.runParked(t, c)

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -35,7 +35,7 @@ type destination struct {
 }
 
 // destinations returns those that have messages, a relay or a pause, or only the one that the URL names.
-func (r *request) destinations(s *inboxadmin.Summary) (all []destination) {
+func (r *request) destinations(s *operations.Summary) (all []destination) {
 	backlogs := map[string]driver.OutboxBacklog{}
 	relays := map[string]workstate.Destination{}
 	for _, d := range workstate.Destinations(s.Relays, s.Pauses) {
@@ -132,14 +132,14 @@ func getOutboxBody(ctx context.Context, r *request) (response, error) {
 
 // outboxRequest returns the action and the messages that the URL names. A discard takes only ids, because another
 // message can come to match a filter at any time.
-func (r *request) outboxRequest() (action inboxadmin.Action, req inboxadmin.OutboxRequest, err error) {
+func (r *request) outboxRequest() (action operations.Action, req operations.OutboxRequest, err error) {
 	if action, err = r.action(); err != nil {
 		return action, req, err
 	}
-	if req.Filter, _, err = r.outboxFilter(); err == nil && len(req.Filter.IDs) == 0 && (action == inboxadmin.Discard || r.query.Get("all") == "") {
+	if req.Filter, _, err = r.outboxFilter(); err == nil && len(req.Filter.IDs) == 0 && (action == operations.Discard || r.query.Get("all") == "") {
 		err = failf(http.StatusBadRequest, "Select at least one message. To discard by a filter, use ackafter outbox discard.")
 	}
-	req.Filter.Refused = req.Filter.Refused || action == inboxadmin.Retry
+	req.Filter.Refused = req.Filter.Refused || action == operations.Retry
 	return action, req, err
 }
 
@@ -156,7 +156,7 @@ func getOutboxConfirm(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := outboxConfirmation{Discard: action == inboxadmin.Discard}
+	v := outboxConfirmation{Discard: action == operations.Discard}
 	count := r.admin.RetryOutbox
 	verb := "Retry "
 	req.DryRun = true
@@ -177,14 +177,14 @@ func postOutboxConfirm(ctx context.Context, r *request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	note, err := r.note(action == inboxadmin.Discard)
+	note, err := r.note(action == operations.Discard)
 	if err != nil {
 		return "", err
 	}
 	admin := r.admin.As(r.user, note)
 	change := admin.RetryOutbox
 	n := 0
-	if action == inboxadmin.Discard {
+	if action == operations.Discard {
 		change = admin.DiscardOutbox
 	}
 	selection := []any{slog.String("destination", req.Filter.Destination), slog.Any("ids", req.Filter.IDs), slog.Bool("scheduled", req.Filter.Scheduled)}

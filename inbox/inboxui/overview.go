@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -27,9 +27,9 @@ var restrictions = []string{health.PrivilegesCode, health.OutboxPrivilegesCode, 
 
 // overview is the data of the template "overview".
 type overview struct {
-	inboxadmin.Summary
+	operations.Summary
 	Cards        []*consumerCard
-	Retired      []inboxadmin.ConsumerStats // these have no card
+	Retired      []operations.ConsumerStats // these have no card
 	Destinations []destination
 	Periods      []string
 	Period       string
@@ -45,8 +45,8 @@ type overview struct {
 
 // consumerCard is the part of the overview for one consumer.
 type consumerCard struct {
-	inboxadmin.ConsumerStats
-	inboxadmin.ConsumerState
+	operations.ConsumerStats
+	operations.ConsumerState
 	Pending   int64
 	Chart     *chart // nil if its keys cannot be counted
 	Pause     pauseState
@@ -71,7 +71,7 @@ func (c *consumerCard) Behind() bool {
 	return c.State == driver.Stuck || c.State == driver.Lagging || len(c.NotPaused) > 0
 }
 
-func (r *request) newCard(c inboxadmin.ConsumerStats, s *inboxadmin.Summary, activity *chart) *consumerCard {
+func (r *request) newCard(c operations.ConsumerStats, s *operations.Summary, activity *chart) *consumerCard {
 	card := &consumerCard{ConsumerStats: c, ConsumerState: s.States[c.Name], Pending: c.Retry + c.Waiting, Chart: activity}
 	card.Shown = r.showState(card.Status(), card.ParkedDue, card.NotPaused)
 	card.Pause = r.pauseState(pauseTarget{Consumer: c.Name}, s.Pauses)
@@ -101,11 +101,11 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	}
 	// A consumer that only calls Store.Claim has keys but no registration.
 	for name := range activity.Handled {
-		if !slices.ContainsFunc(v.Consumers, func(c inboxadmin.ConsumerStats) bool { return c.Name == name }) {
-			v.Consumers = append(v.Consumers, inboxadmin.ConsumerStats{Consumer: inboxadmin.Consumer{Name: name}})
+		if !slices.ContainsFunc(v.Consumers, func(c operations.ConsumerStats) bool { return c.Name == name }) {
+			v.Consumers = append(v.Consumers, operations.ConsumerStats{Consumer: operations.Consumer{Name: name}})
 		}
 	}
-	slices.SortFunc(v.Consumers, func(a, b inboxadmin.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(v.Consumers, func(a, b operations.ConsumerStats) int { return cmp.Compare(a.Name, b.Name) })
 	for _, c := range v.Consumers {
 		switch selected := r.query.Get("consumer"); {
 		case selected == "" && v.States[c.Name].State == driver.Retired:

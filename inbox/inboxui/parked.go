@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -38,10 +38,10 @@ func (t stateTab) Links(confirm string, reason inbox.Reason) (l actionLinks) {
 		l.Resolve = link("calls")
 	}
 	if t.Retry {
-		l.Retry = extend(confirm, "action", string(inboxadmin.Retry))
+		l.Retry = extend(confirm, "action", string(operations.Retry))
 	}
 	if t.Discard {
-		l.Discard = extend(confirm, "action", string(inboxadmin.Discard))
+		l.Discard = extend(confirm, "action", string(operations.Discard))
 	}
 	return l
 }
@@ -53,7 +53,7 @@ func tabOf(state driver.ParkedState) (stateTab, bool) {
 
 // failures is the data of the template "failures".
 type failures struct {
-	inboxadmin.Failures
+	operations.Failures
 	Tab       stateTab
 	Tabs      []stateTab
 	ReadLimit int64
@@ -64,7 +64,7 @@ func getFailures(ctx context.Context, r *request) (response, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := failures{Tab: tab, Tabs: stateTabs, ReadLimit: inboxadmin.ReadLimit}
+	v := failures{Tab: tab, Tabs: stateTabs, ReadLimit: operations.ReadLimit}
 	f.Limit = 2 * pageSize
 	if v.Failures, err = r.admin.FailuresOf(ctx, f); err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func getMessage(ctx context.Context, r *request) (response, error) {
 
 // isOlderThanWindow reports whether p is a dead letter that has outlasted the keys of its time.
 func (r *request) isOlderThanWindow(ctx context.Context, p *driver.ParkedRecord) (bool, error) {
-	preview, err := r.admin.Preview(ctx, inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{p.ID}})
+	preview, err := r.admin.Preview(ctx, operations.BulkRequest{Action: operations.Retry, IDs: []int64{p.ID}})
 	return preview.OlderThanWindow > 0, err
 }
 

@@ -19,9 +19,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -36,7 +36,7 @@ var quiet = slog.New(slog.DiscardHandler)
 type shop struct {
 	db      *sql.DB
 	store   *inboxsql.Store
-	admin   *inboxadmin.Admin
+	admin   *operations.Admin
 	billing *inbox.Consumer[*sql.Tx]
 }
 
@@ -61,7 +61,7 @@ func newShop(t *testing.T, db *sql.DB) *shop {
 	var err error
 	s.store, err = inboxsql.New(db)
 	noError(t, err)
-	s.admin, err = inboxadmin.New(s.store, db, nil)
+	s.admin, err = operations.New(s.store, db, nil)
 	noError(t, err)
 	s.billing, err = inbox.New(s.store, "billing", keyfunc.JSON("order", "event"), func(_ context.Context, _ *sql.Tx, m *inbox.Message) error {
 		return m.SetResult("secret receipt")

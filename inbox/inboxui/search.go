@@ -9,28 +9,28 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // search is the data of the template "search".
 type search struct {
-	Found     []inboxadmin.FoundKey
+	Found     []operations.FoundKey
 	Match     string
 	Next      inbox.Key
 	Text      string
-	Consumers []inboxadmin.Consumer
+	Consumers []operations.Consumer
 	// Running has the matching keys whose handlers run, and Behind is as in keyHistory.
-	Running []inboxadmin.RunningKey
+	Running []operations.RunningKey
 	Behind  []string
 }
 
 func getSearch(ctx context.Context, r *request) (response, error) {
 	q := r.query
-	req := inboxadmin.SearchRequest{
-		Text: q.Get("q"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: inboxadmin.Match(q.Get("match")), Limit: pageSize,
+	req := operations.SearchRequest{
+		Text: q.Get("q"), Consumer: q.Get("consumer"), Tenant: q.Get("tenant"), Match: operations.Match(q.Get("match")), Limit: pageSize,
 		After: inbox.Key{Tenant: q.Get("after_tenant"), Consumer: q.Get("after_consumer"), MessageKey: q.Get("after_key")},
 	}
-	if req.Match != inboxadmin.MatchBest && req.Match != inboxadmin.MatchParts && req.Match != inboxadmin.MatchPrefix {
+	if req.Match != operations.MatchBest && req.Match != operations.MatchParts && req.Match != operations.MatchPrefix {
 		return nil, failf(http.StatusBadRequest, `The parameter "match" must be parts or prefix.`)
 	}
 	result, err := r.admin.Search(ctx, req)
@@ -60,7 +60,7 @@ func (v *search) addStates(ctx context.Context, r *request) error {
 	states, err := r.admin.States(ctx)
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		for _, k := range states[name].Running {
-			listed := slices.ContainsFunc(v.Found, func(f inboxadmin.FoundKey) bool { return f.Key == k.Key })
+			listed := slices.ContainsFunc(v.Found, func(f operations.FoundKey) bool { return f.Key == k.Key })
 			if !listed && v.matches(k.MessageKey) && k.Consumer == cmp.Or(r.query.Get("consumer"), name) && k.Tenant == cmp.Or(r.query.Get("tenant"), k.Tenant) {
 				v.Running = append(v.Running, k)
 			}
@@ -73,5 +73,5 @@ func (v *search) addStates(ctx context.Context, r *request) error {
 // matches reports whether a key begins with the text in the way that the found keys do.
 func (v *search) matches(key string) bool {
 	rest, ok := strings.CutPrefix(key, v.Text)
-	return ok && (v.Match != string(inboxadmin.MatchParts) || rest == "" || rest[0] == '|')
+	return ok && (v.Match != string(operations.MatchParts) || rest == "" || rest[0] == '|')
 }

@@ -20,10 +20,10 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -117,7 +117,7 @@ func TestResumeOverrulesTheBreaker(t *testing.T) {
 	db := stdlib.OpenDBFromPool(pool)
 	t.Cleanup(func() { _ = db.Close() })
 	store := kit.OrFatal(inboxpgx.New(pool))(t)
-	admin := kit.OrFatal(inboxadmin.New(store, db, nil))(t)
+	admin := kit.OrFatal(operations.New(store, db, nil))(t)
 	c := kit.OrFatal(inbox.New(store, "billing", keyfunc.MessageID(), func(context.Context, pgx.Tx, *inbox.Message) error {
 		return errors.New("unknown customer")
 	}, &inbox.Config{CircuitBreaker: true, Logger: kit.Discard, Retry: inbox.Retry{MaxAttempts: 1}}))(t)

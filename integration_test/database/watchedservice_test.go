@@ -17,12 +17,12 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/kit"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -65,7 +65,7 @@ func (d *grantedDatabase) check(codes ...string) []inbox.Finding {
 	d.t.Helper()
 	db := kit.OrFatal(sql.Open("pgx", d.address))(d.t)
 	defer db.Close()
-	admin := kit.OrFatal(inboxadmin.New(kit.OrFatal(inboxsql.New(db))(d.t), db, nil))(d.t)
+	admin := kit.OrFatal(operations.New(kit.OrFatal(inboxsql.New(db))(d.t), db, nil))(d.t)
 	found := kit.OrFatal(admin.Findings(d.t.Context(), driver.AdviceRequest{}))(d.t)
 	return slices.DeleteFunc(found, func(f inbox.Finding) bool { return !slices.Contains(codes, f.Code) })
 }

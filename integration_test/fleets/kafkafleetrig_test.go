@@ -12,11 +12,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/kafkasource"
 	"github.com/ackafter/ackafter/integration_test/kit"
 	"github.com/ackafter/ackafter/integration_test/servers"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/cutproxy"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
@@ -26,7 +26,7 @@ type kafkaFleet struct {
 	*kit.KafkaLedger
 	database string
 	pool     *pgxpool.Pool
-	admin    *inboxadmin.Admin
+	admin    *operations.Admin
 }
 
 // onKafkaFleets runs test for each source and group protocol.
@@ -41,7 +41,7 @@ func onKafkaFleets(t *testing.T, test func(*kafkaFleet)) {
 			kit.OrFatal(f.pool.Exec(t.Context(), "create table effects (place serial, lane text, number int, worker text)"))(t)
 			db := stdlib.OpenDBFromPool(f.pool)
 			t.Cleanup(func() { _ = db.Close() })
-			f.admin = kit.OrFatal(inboxadmin.New(kit.OrFatal(inboxpgx.New(f.pool))(t), db, nil))(t)
+			f.admin = kit.OrFatal(operations.New(kit.OrFatal(inboxpgx.New(f.pool))(t), db, nil))(t)
 			test(f)
 			f.finish()
 		})
@@ -100,7 +100,7 @@ func (f *kafkaFleet) worked(n int) func() bool {
 	}
 }
 
-func (f *kafkaFleet) state() inboxadmin.ConsumerState {
+func (f *kafkaFleet) state() operations.ConsumerState {
 	return kit.OrFatal(f.admin.States(f.Context()))(f.T)[kit.LedgerConsumer]
 }
 

@@ -16,8 +16,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/pipeline"
 )
@@ -222,7 +222,7 @@ func TestErasureWithoutRun(t *testing.T) {
 	d := postgres(t)
 	s := d.service(options{})
 	s.process(0)
-	admin, err := inboxadmin.New(d.store(), d.admin, nil)
+	admin, err := operations.New(d.store(), d.admin, nil)
 	check(t, err)
 	_, err = admin.Erase(t.Context(), driver.EraseRequest{Consumer: "billing", MessageKey: "0", Keys: true, Limit: 10})
 	check(t, err)

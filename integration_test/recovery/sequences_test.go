@@ -14,9 +14,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
@@ -49,7 +49,7 @@ func advancesInHealth(of inbox.HealthReporter) []string {
 
 func (d *database) advancesInCheck() []string {
 	d.t.Helper()
-	admin, err := inboxadmin.New(d.store(), open(d.t, d.driver, d.address), nil)
+	admin, err := operations.New(d.store(), open(d.t, d.driver, d.address), nil)
 	check(d.t, err)
 	found, err := admin.Findings(d.t.Context(), driver.AdviceRequest{})
 	check(d.t, err)

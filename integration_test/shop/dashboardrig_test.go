@@ -20,11 +20,11 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/migrations"
@@ -87,7 +87,7 @@ func startDashboard[Tx any](r *dashboardRig, store inbox.Store[Tx], book func(ct
 	t := r.t
 	t.Helper()
 	r.exec(`create table booked (message_key text not null)`)
-	admin, err := inboxadmin.New(store, r.db, nil)
+	admin, err := operations.New(store, r.db, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

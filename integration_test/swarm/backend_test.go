@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 const poolSize = 4
@@ -19,7 +19,7 @@ type backend struct {
 	serial     string  // the type of a column that counts up
 	copySyntax copySyntax
 	simulated  bool
-	migrate    func(*testing.T) *inboxadmin.Admin
+	migrate    func(*testing.T) *operations.Admin
 	start      func(*process) (closePool func())
 }
 
@@ -52,13 +52,13 @@ func newBackend[Tx any](t *testing.T, forChecks sqldriver.Connector, open func(l
 	t.Cleanup(func() { db.Close() })
 	return backend{
 		db: db, serial: "serial", copySyntax: postgresCopies,
-		migrate: func(t *testing.T) *inboxadmin.Admin {
+		migrate: func(t *testing.T) *operations.Admin {
 			own := open(healthy)
 			t.Cleanup(own.close)
 			if err := own.store.Migrate(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			return must(inboxadmin.New(own.store, db, nil))
+			return must(operations.New(own.store, db, nil))
 		},
 		start: func(p *process) func() {
 			s := &service[Tx]{process: p, pool: open(p.link())}

@@ -95,7 +95,7 @@ var restores = declare("restore")
 // longLeases lets parked messages run with driver.Claim.LongLease. It takes no random number of its own.
 var longLeases = declare("longlease")
 
-// replays delivers some duplicates through inboxadmin.Replay. It takes no random number either.
+// replays delivers some duplicates through operations.Replay. It takes no random number either.
 var replays = declare("replay")
 
 // eventLists sends webhooks in requests of several events. It takes no random number either.

@@ -16,9 +16,9 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 )
@@ -32,7 +32,7 @@ type scene struct {
 	t        *testing.T
 	own      pool[*sql.Tx]
 	operator pool[*sql.Tx]
-	admin    *inboxadmin.Admin
+	admin    *operations.Admin
 	down     atomic.Bool
 	runs     atomic.Int32
 }
@@ -87,7 +87,7 @@ func (s *scene) wantRuns(want int32) {
 
 func (s *scene) retryDeadLetter(reason inbox.Reason) {
 	s.t.Helper()
-	request := inboxadmin.BulkRequest{Action: inboxadmin.Retry, Filter: driver.ParkedFilter{State: driver.ParkedDead, Reason: reason}}
+	request := operations.BulkRequest{Action: operations.Retry, Filter: driver.ParkedFilter{State: driver.ParkedDead, Reason: reason}}
 	if n := must(s.admin.Apply(s.t.Context(), request)).Count; n != 1 {
 		s.t.Fatalf("%d dead letters have the reason %q, want 1", n, reason)
 	}

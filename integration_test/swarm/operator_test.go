@@ -7,8 +7,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // The operator follows the manual. An action may fail, as on a lock, and then promises nothing.
@@ -80,18 +80,18 @@ func (w *world) retry(row driver.ParkedRecord) {
 	if !w.has(deadBlock) {
 		e.leftLane.Store(true)
 	}
-	w.apply(inboxadmin.Retry, e, row)
+	w.apply(operations.Retry, e, row)
 }
 
 func (w *world) discard(row driver.ParkedRecord) {
 	e := w.eventWithID(row.Message.ID)
-	w.apply(inboxadmin.Discard, e, row)
+	w.apply(operations.Discard, e, row)
 	w.noteIfDiscarded(e)
 }
 
-func (w *world) apply(action inboxadmin.Action, e *event, row driver.ParkedRecord) {
+func (w *world) apply(action operations.Action, e *event, row driver.ParkedRecord) {
 	w.checkReason(e, row)
-	request := inboxadmin.BulkRequest{Action: action, IDs: []int64{row.ID}, Note: "test", Shown: row.UpdatedAt.Add(time.Millisecond)}
+	request := operations.BulkRequest{Action: action, IDs: []int64{row.ID}, Note: "test", Shown: row.UpdatedAt.Add(time.Millisecond)}
 	request.KeepOutsideWindow = true
 	result, err := w.admin.Apply(w.t.Context(), request)
 	w.log.Info("OPERATOR", "action", action, "event", e, "row", row.ID, "state", row.State, "count", result.Count, "error", err)
@@ -158,7 +158,7 @@ func (w *world) replayFrom(first *event) {
 	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), w.scale(3*time.Second))
 	defer cancel()
-	request := inboxadmin.ReplayRequest{Consumer: string(first.route), Unordered: w.has(unordered, fedSource)}
+	request := operations.ReplayRequest{Consumer: string(first.route), Unordered: w.has(unordered, fedSource)}
 	replay, err := w.admin.StartReplay(ctx, request)
 	if err == nil {
 		err = replay.Deliver(ctx, messages...)

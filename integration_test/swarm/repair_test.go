@@ -3,7 +3,7 @@ package swarm
 import (
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // repair undoes an event's first run by a plan, sends the event again, and repeats the undo. The effect of that run stays.
@@ -12,8 +12,8 @@ func (w *world) repair(e *event) {
 		return
 	}
 	ctx := w.t.Context()
-	request := inboxadmin.UndoRequest{Consumer: string(viaBroker), HandledAt: map[string]time.Time{}}
-	err := w.admin.HandledKeys(ctx, request.Consumer, e.at.Add(-time.Second), time.Now(), func(k *inboxadmin.HandledKey) error {
+	request := operations.UndoRequest{Consumer: string(viaBroker), HandledAt: map[string]time.Time{}}
+	err := w.admin.HandledKeys(ctx, request.Consumer, e.at.Add(-time.Second), time.Now(), func(k *operations.HandledKey) error {
 		if k.MessageID == e.id() {
 			request.Tenant = k.Tenant
 			request.MessageKeys = []string{k.MessageKey}

@@ -14,7 +14,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 var errInjected = errors.New("injected fault")
@@ -30,7 +30,7 @@ type world struct {
 	log     *slog.Logger
 	config  inbox.Config
 	lanes   int
-	admin   *inboxadmin.Admin
+	admin   *operations.Admin
 	queues  map[route]*memory.Queue
 	dice    *rand.Rand // for all goroutines; the schedule has its own
 

@@ -1,14 +1,12 @@
 package cli
 
-import (
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
-)
+import "github.com/ackafter/ackafter/internal/operations"
 
 // MaxListedConsumers limits the consumers that a hint or a shell completion names.
 const MaxListedConsumers = 50
 
 // ConsumerNames returns the names of the first MaxListedConsumers.
-func ConsumerNames(all []inboxadmin.Consumer) (names []string) {
+func ConsumerNames(all []operations.Consumer) (names []string) {
 	for _, c := range all[:min(len(all), MaxListedConsumers)] {
 		names = append(names, c.Name)
 	}

@@ -13,10 +13,10 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 	bodies "github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -222,7 +222,7 @@ type consumerPlanner struct {
 	onMessage func(inbox.PlanOutcome, inbox.PlanSample) // may be nil
 }
 
-func (c *Consumer) definition(ctx context.Context, admin *inboxadmin.Admin) (string, error) {
+func (c *Consumer) definition(ctx context.Context, admin *operations.Admin) (string, error) {
 	all, err := admin.Consumers(ctx)
 	if err != nil {
 		return "", err

@@ -9,10 +9,10 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/keyfunc"
 )
@@ -28,7 +28,7 @@ type consumerModel struct {
 }
 
 // readModel also makes e read bodies as the consumer does.
-func (c *Consumer) readModel(ctx context.Context, e *Engine, admin *inboxadmin.Admin) (*consumerModel, error) {
+func (c *Consumer) readModel(ctx context.Context, e *Engine, admin *operations.Admin) (*consumerModel, error) {
 	definition, err := cli.Timed(ctx, e.Process, func(ctx context.Context) (string, error) { return c.definition(ctx, admin) })
 	if err != nil {
 		return nil, err

@@ -4,14 +4,14 @@ import (
 	"context"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 )
 
 // WasCorrected reports whether the last body that the consumer got for a key was an operator's correction. A key that
 // has no row may be purged, undone or still parked.
-func WasCorrected(s *inboxadmin.KeyStatus) bool {
+func WasCorrected(s *operations.KeyStatus) bool {
 	hasRunAgain := s.UndoneAt.After(s.CorrectedAt) && !s.HandledAt.IsZero()
 	return s.Corrected || !s.CorrectedAt.IsZero() && !hasRunAgain
 }
@@ -48,8 +48,8 @@ func (f *correctionFinder) flush(ctx context.Context) {
 	if len(keys) == 0 {
 		return
 	}
-	var statuses []inboxadmin.KeyStatus
-	statuses, f.err = cli.Timed(ctx, f.states.Process, func(ctx context.Context) ([]inboxadmin.KeyStatus, error) { return f.states.stored(ctx, keys) })
+	var statuses []operations.KeyStatus
+	statuses, f.err = cli.Timed(ctx, f.states.Process, func(ctx context.Context) ([]operations.KeyStatus, error) { return f.states.stored(ctx, keys) })
 	for i := range statuses {
 		if name := keys[i].name(); WasCorrected(&statuses[i]) && !f.named[name] {
 			f.named[name] = true

@@ -12,8 +12,8 @@ package replay
 
 import (
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -34,7 +34,7 @@ type Engine struct {
 
 // Inbox is an open database.
 type Inbox struct {
-	Admin *inboxadmin.Admin
+	Admin *operations.Admin
 	// NewPlanner returns a consumer on the store whose handler never runs.
 	NewPlanner func(name string, key keyfunc.Func, cfg *inbox.Config) (Planner, error)
 }

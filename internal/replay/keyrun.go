@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
 // KeySelection narrows "replay run" to the messages of a key file.
 type KeySelection struct {
 	File  *KeyFile
-	Admin *inboxadmin.Admin
+	Admin *operations.Admin
 	// Tenant is the definition of the consumer's tenants, or empty.
 	Tenant string
 }

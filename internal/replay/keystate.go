@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 )
 
@@ -68,14 +68,14 @@ var keyStateMeanings = map[keyState]string{
 // keyStates reads the states of one consumer's keys.
 type keyStates struct {
 	*cli.Process
-	admin    *inboxadmin.Admin
+	admin    *operations.Admin
 	consumer string
 }
 
 // keyStatus is a key with what the database says of it.
 type keyStatus struct {
 	*listedKey
-	stored inboxadmin.KeyStatus
+	stored operations.KeyStatus
 	state  keyState
 }
 
@@ -96,7 +96,7 @@ func (s keyStates) read(ctx context.Context, keys []*listedKey) (all []keyStatus
 	return all, nil
 }
 
-func (s keyStates) stored(ctx context.Context, keys []*listedKey) ([]inboxadmin.KeyStatus, error) {
+func (s keyStates) stored(ctx context.Context, keys []*listedKey) ([]operations.KeyStatus, error) {
 	names := make([]inbox.Key, len(keys))
 	for i, k := range keys {
 		names[i] = inbox.Key{Tenant: k.Tenant, Consumer: s.consumer, MessageKey: k.MessageKey}
@@ -124,7 +124,7 @@ func (s keyStates) readBatch(ctx context.Context, keys []*listedKey) ([]keyStatu
 // zero if keys never expire.
 func (s keyStates) windowStart(ctx context.Context) (time.Time, error) {
 	consumers, err := s.admin.Consumers(ctx)
-	i := slices.IndexFunc(consumers, func(c inboxadmin.Consumer) bool { return c.Name == s.consumer })
+	i := slices.IndexFunc(consumers, func(c operations.Consumer) bool { return c.Name == s.consumer })
 	if i < 0 || consumers[i].Retention <= 0 {
 		return time.Time{}, err
 	}
@@ -136,7 +136,7 @@ func (s keyStates) windowStart(ctx context.Context) (time.Time, error) {
 //
 // A key without a row is undone only if its undo is within the window. Had it run again since then, the row would still be
 // there. So its message may run even if it is behind the horizon, as one that arrived late or was parked can be.
-func stateOf(s *inboxadmin.KeyStatus, line *file.KeyLine, windowStart time.Time) keyState {
+func stateOf(s *operations.KeyStatus, line *file.KeyLine, windowStart time.Time) keyState {
 	const cutPrecision = time.Second // A tool may have dropped the last digits of the line's time.
 	hasRow := !s.HandledAt.IsZero()
 	lastHandled := line.HandledAt

@@ -11,11 +11,11 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
 	kafkaconsume "github.com/ackafter/ackafter/internal/kafka/consume"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // Lanes is what the flags say of the lanes of a consumer's source.
@@ -54,7 +54,7 @@ func (l *Lanes) explain(err error) error {
 	switch {
 	case errors.Is(err, inbox.ErrNotFound):
 		return cli.NotFound(err.Error())
-	case !errors.Is(err, inboxadmin.ErrUnknownLane):
+	case !errors.Is(err, operations.ErrUnknownLane):
 		return err
 	case hasAdvice, l.of != nil:
 		return fmt.Errorf("%w\n%s", err, orNone)
@@ -86,7 +86,7 @@ type liveLanes struct {
 }
 
 // configure sets the fields of a request that concern lanes. Call open before the request checks a message.
-func (l *liveLanes) configure(request *inboxadmin.ReplayRequest) {
+func (l *liveLanes) configure(request *operations.ReplayRequest) {
 	request.Unordered = l.flags.areOff()
 	request.Lane = l.flags.of
 	request.Live = l.live
@@ -181,7 +181,7 @@ func (l *liveLanes) isCopy(m *broker.Message) bool {
 	return hasKey && read != own
 }
 
-// live is inboxadmin.ReplayRequest.Live.
+// live is operations.ReplayRequest.Live.
 func (l *liveLanes) live(m *broker.Message) (*broker.Message, error) {
 	t, partition := l.topicOf(m.Source)
 	mayHaveLostKey := l.source.Kind == InFile && m.Key == nil && l.flags.of != nil

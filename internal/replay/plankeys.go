@@ -7,8 +7,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
@@ -54,7 +54,7 @@ func (e *Engine) collectKeys(ctx context.Context, request *PlanRequest, planner 
 
 // checkReplay returns the check that a delivery would apply to each message.
 func (l *liveLanes) checkReplay(ctx context.Context, plan *PlanRequest) (func(*broker.Message) error, error) {
-	request := inboxadmin.ReplayRequest{Consumer: plan.Consumer.Name}
+	request := operations.ReplayRequest{Consumer: plan.Consumer.Name}
 	l.configure(&request)
 	return cli.Timed(ctx, l.Process, func(ctx context.Context) (func(*broker.Message) error, error) {
 		return plan.Inbox.Admin.CheckReplay(ctx, request)

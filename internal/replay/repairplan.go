@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/internal/text/timeinput"
 )
@@ -149,7 +149,7 @@ func (p *repairPlanner) selectKeys(ctx context.Context) (_ []*listedKey, err err
 // listHandled returns the keys of the period, in the order of their handling.
 func (p *repairPlanner) listHandled(ctx context.Context) (keys []*listedKey, err error) {
 	err = p.WithTimeout(ctx, func(ctx context.Context) error {
-		return p.Inbox.Admin.HandledKeys(ctx, p.Consumer.Name, p.plan.From, p.plan.To, func(handled *inboxadmin.HandledKey) error {
+		return p.Inbox.Admin.HandledKeys(ctx, p.Consumer.Name, p.plan.From, p.plan.To, func(handled *operations.HandledKey) error {
 			p.plan.Handled++
 			if p.OnlySkipped && handled.Skipped == "" {
 				return nil

@@ -5,19 +5,19 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // UndoResult says what an undo of a key file has done, or would do.
 type UndoResult struct {
-	inboxadmin.Repaired
+	operations.Repaired
 	Skipped KeyGroups
 }
 
 // UndoKeys undoes the keys that are still as the plan saw them, in batches. It calls onBatch after each. With an error, it
 // also returns what it has done.
-func UndoKeys(ctx context.Context, p *cli.Process, admin *inboxadmin.Admin, f *KeyFile, dryRun bool, onBatch func(*UndoResult)) (*UndoResult, error) {
+func UndoKeys(ctx context.Context, p *cli.Process, admin *operations.Admin, f *KeyFile, dryRun bool, onBatch func(*UndoResult)) (*UndoResult, error) {
 	u := &undoer{states: keyStates{p, admin, f.Consumer}, dryRun: dryRun}
 	for batch := range slices.Chunk(slices.Concat(groupByTenantAndPlan(f.keys)...), statusBatch) {
 		if err := u.undoBatch(ctx, batch); err != nil {
@@ -58,12 +58,12 @@ func (u *undoer) undoBatch(ctx context.Context, keys []*listedKey) error {
 
 // undo takes keys of one tenant and plan in one transaction.
 func (u *undoer) undo(ctx context.Context, keys []*listedKey) error {
-	r := inboxadmin.UndoRequest{Consumer: u.states.consumer, Tenant: keys[0].Tenant, Plan: keys[0].Plan, HandledAt: map[string]time.Time{}, DryRun: u.dryRun}
+	r := operations.UndoRequest{Consumer: u.states.consumer, Tenant: keys[0].Tenant, Plan: keys[0].Plan, HandledAt: map[string]time.Time{}, DryRun: u.dryRun}
 	for _, k := range keys {
 		r.MessageKeys = append(r.MessageKeys, k.MessageKey)
 		r.HandledAt[k.MessageKey] = k.HandledAt
 	}
-	done, err := cli.Timed(ctx, u.states.Process, func(ctx context.Context) (inboxadmin.Repaired, error) { return u.states.admin.Undo(ctx, r) })
+	done, err := cli.Timed(ctx, u.states.Process, func(ctx context.Context) (operations.Repaired, error) { return u.states.admin.Undo(ctx, r) })
 	sum := &u.result.Repaired
 	sum.Keys += done.Keys
 	sum.Steps += done.Steps

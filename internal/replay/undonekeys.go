@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -15,7 +15,7 @@ import (
 // key file at path, or to stdout if that is "-". An empty path writes nothing.
 //
 // The undo has deleted each key's time of handling. Its own time serves stateOf as well, because it too precedes any new run.
-func ListUndone(ctx context.Context, p *cli.Process, admin *inboxadmin.Admin, consumer, path string, stdout io.Writer) ([]inboxadmin.UndoneKey, error) {
+func ListUndone(ctx context.Context, p *cli.Process, admin *operations.Admin, consumer, path string, stdout io.Writer) ([]operations.UndoneKey, error) {
 	output, err := openKeyOutput(path, stdout)
 	if err != nil {
 		return nil, err
@@ -32,8 +32,8 @@ func ListUndone(ctx context.Context, p *cli.Process, admin *inboxadmin.Admin, co
 	return found, output.write(keys)
 }
 
-func (s keyStates) undoneKeys(ctx context.Context) ([]inboxadmin.UndoneKey, error) {
-	return cli.Timed(ctx, s.Process, func(ctx context.Context) ([]inboxadmin.UndoneKey, error) { return s.admin.UndoneKeys(ctx, s.consumer) })
+func (s keyStates) undoneKeys(ctx context.Context) ([]operations.UndoneKey, error) {
+	return cli.Timed(ctx, s.Process, func(ctx context.Context) ([]operations.UndoneKey, error) { return s.admin.UndoneKeys(ctx, s.consumer) })
 }
 
 // noteUndone warns of the keys that an earlier repair has left undone, and returns their number. No plan can select those.

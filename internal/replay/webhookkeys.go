@@ -6,8 +6,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/webhook"
 )
@@ -30,7 +30,7 @@ func (w *webhookKeys) checkEndpoint(ctx context.Context, endpoint string, input 
 	if err != nil {
 		return cli.Usagef("--webhook %q: %w", endpoint, err)
 	}
-	if own, err := w.search(ctx, prefix, inboxadmin.MatchParts); err != nil || own != "" {
+	if own, err := w.search(ctx, prefix, operations.MatchParts); err != nil || own != "" {
 		return err
 	}
 	input.notes = append(input.notes, fmt.Sprintf("WARNING: no stored key has the endpoint %q. If the service uses another, the sender's resends run again.", endpoint))
@@ -39,7 +39,7 @@ func (w *webhookKeys) checkEndpoint(ctx context.Context, endpoint string, input 
 		if sampled++; sampled > sampleSize {
 			return nil
 		}
-		other, err := w.search(ctx, m.ID, inboxadmin.MatchEvent)
+		other, err := w.search(ctx, m.ID, operations.MatchEvent)
 		if other == "" {
 			return err
 		}
@@ -48,9 +48,9 @@ func (w *webhookKeys) checkEndpoint(ctx context.Context, endpoint string, input 
 }
 
 // search returns a stored key of the consumer, or "".
-func (w *webhookKeys) search(ctx context.Context, text string, match inboxadmin.Match) (string, error) {
-	found, err := cli.Timed(ctx, w.states.Process, func(ctx context.Context) (inboxadmin.SearchResult, error) {
-		return w.states.admin.Search(ctx, inboxadmin.SearchRequest{Consumer: w.states.consumer, Text: text, Match: match, Limit: 1})
+func (w *webhookKeys) search(ctx context.Context, text string, match operations.Match) (string, error) {
+	found, err := cli.Timed(ctx, w.states.Process, func(ctx context.Context) (operations.SearchResult, error) {
+		return w.states.admin.Search(ctx, operations.SearchRequest{Consumer: w.states.consumer, Text: text, Match: match, Limit: 1})
 	})
 	if len(found.Keys) == 0 {
 		return "", err
@@ -73,7 +73,7 @@ func (w *webhookKeys) withoutStored(ctx context.Context, messages []*broker.Mess
 			keys[i] = inbox.Key{Tenant: names[0].tenant, Consumer: w.states.consumer, MessageKey: names[0].storedKey}
 		}
 	}
-	statuses, err := cli.Timed(ctx, w.states.Process, func(ctx context.Context) ([]inboxadmin.KeyStatus, error) {
+	statuses, err := cli.Timed(ctx, w.states.Process, func(ctx context.Context) ([]operations.KeyStatus, error) {
 		return w.states.admin.KeyStatuses(ctx, keys)
 	})
 	for i := range statuses {

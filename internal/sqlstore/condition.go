@@ -74,7 +74,7 @@ func (c *condition) between(name string, since, before time.Time) {
 	}
 }
 
-// ActionCondition returns the condition on inbox_actions for the fields of inboxadmin.ActionFilter.
+// ActionCondition returns the condition on inbox_actions for the fields of operations.ActionFilter.
 func ActionCondition(k driver.Key, destination string, since, before time.Time, belowID int64) (sql string, args []any) {
 	c := newCondition()
 	c.and("expires_at > {now-ceiling}")

@@ -1,8 +1,6 @@
 package sqlstore
 
-import (
-	"context"
-)
+import "context"
 
 // estimateRows is the planner's estimate for table $1.
 const estimateRows = `select coalesce(max(reltuples), 0) from pg_class where oid = to_regclass($1)`
@@ -21,7 +19,7 @@ func (d *Dialect) EstimateKeys(ctx context.Context, run Runner) (rows float64, e
 	return rows, err
 }
 
-// MeasureKeys returns inboxadmin.Stats.Bytes.
+// MeasureKeys returns operations.Stats.Bytes.
 func (d *Dialect) MeasureKeys(ctx context.Context, run Runner) (bytes int64, err error) {
 	err = d.measure(ctx, run, MeasureKeys, `select pg_total_relation_size(to_regclass($1))`, `select citus_total_relation_size(to_regclass($1))`, &bytes)
 	return bytes, err

@@ -12,8 +12,8 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -267,7 +267,7 @@ func forgetsMarker(r *keyRig) {
 }
 
 func correctsAndUndoes(r *keyRig) {
-	admin, err := inboxadmin.New(r.store, r.d.admin, nil)
+	admin, err := operations.New(r.store, r.d.admin, nil)
 	must(r.T, err)
 	other := event(1, "8", "paid", "paid")
 	r.fail = reject
@@ -281,14 +281,14 @@ func correctsAndUndoes(r *keyRig) {
 	r.run(r.changing(), paid, other)
 	r.run(r.old(), paid, other)
 	r.wantRuns(1, 1)
-	_, err = admin.Undo(r.Context(), inboxadmin.UndoRequest{Consumer: "billing", MessageKeys: []string{"8-paid"}})
+	_, err = admin.Undo(r.Context(), operations.UndoRequest{Consumer: "billing", MessageKeys: []string{"8-paid"}})
 	must(r.T, err)
 	r.wantOutcome(r.changing(), other, inbox.FirstAttempt)
 }
 
 // The correction changes the new key, and the previous key is taken. So no key would stop the original.
 func refusesCorrectionBehindMarker(r *keyRig) {
-	admin, err := inboxadmin.New(r.store, r.d.admin, nil)
+	admin, err := operations.New(r.store, r.d.admin, nil)
 	must(r.T, err)
 	changing := func() release { return r.release(keyfunc.JSON("id", "text"), inbox.Config{PreviousKey: oldKey}) }
 	original := event(1, "7", "shipped", "typo")
@@ -305,7 +305,7 @@ func refusesCorrectionBehindMarker(r *keyRig) {
 	if len(dead) != 1 || !strings.Contains(dead[0].Error, "publish") {
 		r.Fatalf("dead letters: %+v", dead)
 	}
-	_, err = admin.Apply(r.Context(), inboxadmin.BulkRequest{Action: inboxadmin.Discard, IDs: []int64{dead[0].ID}, Note: "published again"})
+	_, err = admin.Apply(r.Context(), operations.BulkRequest{Action: operations.Discard, IDs: []int64{dead[0].ID}, Note: "published again"})
 	must(r.T, err)
 	r.run(changing(), shipped, original)
 	r.wantRuns(1, 1)

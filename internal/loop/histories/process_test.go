@@ -12,9 +12,9 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // check panics, because most calls are in a bubble and far from the test.
@@ -52,8 +52,8 @@ func (f *file) simulate(t *testing.T, body func(*process)) {
 	})
 }
 
-func (p *process) admin() *inboxadmin.Admin {
-	return must(inboxadmin.New(p.store, p.db, nil)).As("operator", "test")
+func (p *process) admin() *operations.Admin {
+	return must(operations.New(p.store, p.db, nil)).As("operator", "test")
 }
 
 func (p *process) purge() {

@@ -17,8 +17,8 @@ import (
 	"github.com/ackafter/ackafter/eventtime"
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -181,7 +181,7 @@ func (s *state) changeKey(verb, name string) (_ action, applies bool) {
 	}
 	if verb == "undo" {
 		return func(p *process) {
-			must(p.admin().Undo(p.ctx, inboxadmin.UndoRequest{Consumer: "c", MessageKeys: []string{key}}))
+			must(p.admin().Undo(p.ctx, operations.UndoRequest{Consumer: "c", MessageKeys: []string{key}}))
 		}, true
 	}
 	for _, other := range eventNames {
@@ -208,7 +208,7 @@ func (s *state) changeParked(verb, name string) (_ action, applies bool) {
 	}
 	e.reviewed = e.reviewed || r["reason"] == "outside window"
 	return func(p *process) {
-		retry := inboxadmin.BulkRequest{Action: inboxadmin.Retry, IDs: []int64{id}, DryRun: verb == "correct"}
+		retry := operations.BulkRequest{Action: operations.Retry, IDs: []int64{id}, DryRun: verb == "correct"}
 		s.warned = must(p.admin().Apply(p.ctx, retry)).OlderThanWindow > 0
 		if verb == "correct" {
 			dead := must(p.store.GetParked(p.ctx, id))

@@ -17,8 +17,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
-	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/sourcetest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -53,7 +53,7 @@ type service struct {
 	broker Broker
 	pool   *pgxpool.Pool
 	store  *inboxpgx.Store
-	admin  *inboxadmin.Admin
+	admin  *operations.Admin
 	sent   []event
 
 	client                   atomic.Pointer[context.Context]
@@ -69,7 +69,7 @@ func newService(t *testing.T, b Broker) *service {
 	Must(t, err)
 	db := stdlib.OpenDBFromPool(s.pool)
 	t.Cleanup(func() { Must(t, db.Close()) })
-	s.admin, err = inboxadmin.New(s.store, db, nil)
+	s.admin, err = operations.New(s.store, db, nil)
 	Must(t, err)
 	return s
 }

@@ -1,0 +1,185 @@
+package operations
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/process"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// DefaultActionRetention is the default of Config.ActionRetention.
+const DefaultActionRetention = 90 * 24 * time.Hour
+
+// PastAction is a stored change by an operator; see Admin.As. An action on several keys or messages has a part
+// for each. With ActionFilter.Fold, it has the ID and the time of its last part, no earlier failure, and those fields of Key
+// and Destination in which its parts agree.
+type PastAction struct {
+	ID int64
+	At time.Time
+	// User and Note are the arguments of As.
+	User, Note string
+	// Action is retry, discard, correct, resolve, pause, resume, outbox retry, outbox discard, forget, forget keys,
+	// undo, replay, rename, retire, dismiss losses, dismiss notice or horizon reset. A release may add others. Detail has what else it was given, and may be empty.
+	Action, Detail string
+	// Key and Destination say what it changed, as far as they apply. A long message key is in its stored form.
+	inbox.Key
+	Destination string
+
+	// ParkedID is the parked message that it changed, or zero. The next three fields say how that had failed.
+	ParkedID int64
+	Reason   inbox.Reason
+	Error    string
+	Attempts int
+	// Original is the body that a correction replaced. It is read only for a filter with a MessageKey.
+	Original []byte
+
+	// Count is how many of its parts match the filter: the messages that it retried or discarded, or the keys that it
+	// undid. Other actions have one part, and their numbers in Detail.
+	Count int
+}
+
+// ActionFilter selects past actions. A field with its zero value matches all.
+type ActionFilter struct {
+	inbox.Key
+	Destination string
+	// Since and Before match actions at or after Since, and before Before.
+	Since, Before time.Time
+	// BelowID matches lower ids, for paging.
+	BelowID int64
+	// Limit is the maximum number of elements. Zero or negative: 100.
+	Limit int
+	// PartsOf is the ID of an action, or of any of its parts. It matches all parts of that action.
+	PartsOf int64
+	// Fold returns each action as a whole. MessageKey and PartsOf override it. Default false: each part is an
+	// element, with a Count of 1.
+	Fold bool
+}
+
+// As returns an Admin on the same database that stores each of its changes with the user's name and a note,
+// which may be empty. With an empty user it stores nothing.
+//
+// The Admin that New returns stores its changes under the name of the program and its process. Without a note, that of
+// the request is stored.
+//
+// An Undo, or a change of parked messages or of the outbox, commits together with its record. Other changes are recorded
+// afterwards; if that fails, the error says that the change was made. A role that may not store actions can make no
+// change but an erasure.
+func (a *Admin) As(user, note string) *Admin {
+	acting := *a
+	acting.user = sqlstore.Text(user)
+	acting.note = sqlstore.Text(note)
+	return &acting
+}
+
+// checkActions precedes a change that is recorded afterwards. It returns the database's error if the role may not store a record.
+func (a *Admin) checkActions(ctx context.Context) error {
+	if a.user == "" {
+		return nil
+	}
+	return a.write(ctx, func(run sqlstore.Runner) error {
+		return run(ctx, statement(`insert into @inbox_actions (`+actionColumns+`) select `+actionColumns+` from @inbox_actions where false`),
+			statement(`update @inbox_actions set original = null where false`))
+	})
+}
+
+// programUser is the user of an Admin without As.
+func programUser() string {
+	path, _ := os.Executable() // Without it, the process still says who acted.
+	return sqlstore.Text("program " + filepath.Base(path) + " on " + process.Name())
+}
+
+// actionValues are the first six of actionColumns, for the arguments of actionRecord.args.
+const (
+	actionColumns = `acted_at, expires_at, actor, note, action, detail, tenant, consumer, message_key, destination`
+	actionValues  = `{now}, {time $1}, cast($2 as text), cast($3 as text), cast($4 as text), cast($5 as text)`
+)
+
+// actionRecord writes the rows of one action, in any number of transactions. The rows belong together by their
+// user, their action and the microsecond of their expiry, which has an index. That is a stored format.
+type actionRecord struct {
+	expires                    time.Time
+	user, note, action, detail string
+}
+
+// newRecord deletes the expired actions, and begins the record of the Action, Detail and Note of x.
+// It returns nil if this Admin stores no actions.
+func (a *Admin) newRecord(ctx context.Context, x *PastAction) (*actionRecord, error) {
+	if a.user == "" {
+		return nil, nil
+	}
+	now, err := a.databaseNow(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, sqlstore.PurgeActions) }); err != nil {
+		return nil, fmt.Errorf("delete the expired actions: %w", err)
+	}
+	retention := cmp.Or(a.cfg.ActionRetention, DefaultActionRetention)
+	return &actionRecord{expires: now.Add(retention), user: a.user, note: cmp.Or(a.note, x.Note), action: x.Action, detail: x.Detail}, nil
+}
+
+func (r *actionRecord) args(rows string) []any {
+	return []any{r.expires.UnixMicro(), r.user, sqlstore.Text(r.note), r.action, sqlstore.Text(r.detail), rows}
+}
+
+// insert returns the statements that store the Key, Destination, Error and Attempts of parts.
+func (r *actionRecord) insert(parts ...PastAction) (inserts []sqlstore.Statement) {
+	text := sqlstore.Text
+	for chunk := range slices.Chunk(parts, pageSize) {
+		rows := sqlstore.List(chunk, func(x PastAction) []any {
+			return []any{text(x.Tenant), text(x.Consumer), text(column.Stored(x.MessageKey)), text(x.Destination), text(x.Error), x.Attempts}
+		})
+		inserts = append(inserts, statement(`insert into @inbox_actions (`+actionColumns+`, error, attempts)
+select `+actionValues+`, t.tenant, t.consumer, t.message_key, t.destination, t.failure, t.attempts
+from {list $6 tenant text, consumer text, message_key text, destination text, failure text, attempts integer} as t order by t.n`, r.args(rows)...))
+	}
+	return inserts
+}
+
+// insertParked returns the statement that stores a part for each parked message. It must precede their change.
+func (r *actionRecord) insertParked(ids []int64, keepBody bool) sqlstore.Statement {
+	original := `null`
+	if keepBody {
+		original = `coalesce(p.body, {empty})`
+	}
+	return statement(`insert into @inbox_actions (`+actionColumns+`, parked_id, reason, error, attempts, original)
+select `+actionValues+`, p.tenant, p.consumer, p.message_key, '', p.id, p.reason, p.error, p.attempts, `+original+`
+from @inbox_parked as p where p.id {in-ids $6} order by p.id`, r.args(sqlstore.IDList(ids))...)
+}
+
+// setDetail returns the statement that replaces the detail of the stored parts.
+func (r *actionRecord) setDetail(detail string) sqlstore.Statement {
+	return statement(`update @inbox_actions set detail = $4 where expires_at = {time $1} and actor = $2 and action = $3`,
+		r.expires.UnixMicro(), r.user, r.action, sqlstore.Text(detail))
+}
+
+// record stores an action that was done, if this Admin stores actions. Its Action, Detail and Note are those of the first part.
+func (a *Admin) record(ctx context.Context, parts ...PastAction) error {
+	_, err := a.storeRecord(ctx, parts...)
+	return err
+}
+
+// storeRecord is record, and also returns the result of newRecord.
+func (a *Admin) storeRecord(ctx context.Context, parts ...PastAction) (*actionRecord, error) {
+	r, err := a.newRecord(ctx, &parts[0])
+	if r != nil {
+		err = a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, r.insert(parts...)...) })
+	}
+	return r, unrecorded(err)
+}
+
+// unrecorded explains an error of a record that follows its change.
+func unrecorded(err error) error {
+	if err != nil {
+		return fmt.Errorf("inboxadmin: the change was made, but its record may be missing: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,181 @@
+package operations
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
+)
+
+// Erase erases personal data of a key or a tenant, up to r.Limit rows of each kind. Call it until the
+// result's Left is false, or use EraseAll. It returns an error for a request that r.Validate rejects.
+//
+// Each call that erases something stores an action; see As. With r.Keys, that has only the SHA-256 of the key. The first call for keys
+// that hold no data stores one too, so that an Undo with HandledAt skips them. Without r.Keys, Erase also puts back the selected
+// keys that are undone and have not run again, so that no replay runs their messages.
+func (a *Admin) Erase(ctx context.Context, r driver.EraseRequest) (driver.Erased, error) {
+	run := eraseRun{admin: a, req: r}
+	err := run.firstBatch(ctx)
+	return run.total, err
+}
+
+// EraseAll repeats Erase until all that was stored at its start is erased, and stores one action. It ignores r.Before.
+// The result's Left means that consumers have stored more than one batch meanwhile, which remains.
+//
+// intercept wraps each database call, for example to add a timeout, and may be nil. With an error, EraseAll also
+// returns what it has erased.
+func (a *Admin) EraseAll(ctx context.Context, r driver.EraseRequest, intercept func(ctx context.Context, call func(context.Context) error) error) (driver.Erased, error) {
+	if intercept == nil {
+		intercept = func(ctx context.Context, call func(context.Context) error) error { return call(ctx) }
+	}
+	r.Before = time.Time{}
+	run := eraseRun{admin: a, req: r}
+	err := intercept(ctx, run.firstBatch)
+	if err != nil || !run.total.Left {
+		return run.total, err
+	}
+	err = intercept(ctx, func(ctx context.Context) (err error) {
+		run.req.Before, err = a.databaseNow(ctx)
+		return err
+	})
+	for err == nil && run.total.Left {
+		err = intercept(ctx, run.batch)
+	}
+	if err == nil { // A parked message may have run between two batches.
+		run.req.Before = time.Time{}
+		err = intercept(ctx, run.batch)
+	}
+	return run.total, err
+}
+
+// eraseRun is the state of one call of Erase or EraseAll.
+type eraseRun struct {
+	admin  *Admin
+	req    driver.EraseRequest
+	total  driver.Erased
+	record *actionRecord // nil until it is stored
+}
+
+// firstBatch erases even if the undone keys cannot be put back.
+func (e *eraseRun) firstBatch(ctx context.Context) error {
+	restoreErr := e.admin.restoreUndone(ctx, &e.req)
+	return errors.Join(restoreErr, e.batch(ctx))
+}
+
+// batch erases some rows, and stores the action with the counts so far.
+func (e *eraseRun) batch(ctx context.Context) error {
+	done, eraseErr := e.admin.store.Erase(ctx, e.req)
+	e.add(done)
+	if done.Results+done.Keys+done.Parked+done.Outbox+done.Steps+done.Actions == 0 {
+		if eraseErr != nil {
+			return eraseErr
+		}
+		if needed, err := e.needsRecord(ctx); !needed {
+			return err
+		}
+	}
+	var err error
+	if action := e.action(); e.record == nil {
+		e.record, err = e.admin.storeRecord(ctx, action)
+	} else {
+		err = unrecorded(e.admin.write(ctx, func(run sqlstore.Runner) error { return run(ctx, e.record.setDetail(action.Detail)) }))
+	}
+	return errors.Join(eraseErr, err)
+}
+
+// needsRecord reports whether the request selects keys that stay, and that were handled after its last stored action.
+func (e *eraseRun) needsRecord(ctx context.Context) (bool, error) {
+	r := &e.req
+	if r.Keys || e.record != nil {
+		return false, nil
+	}
+	var last time.Time
+	err := e.admin.query(ctx, `select detail, acted_at from @inbox_actions
+where message_key = $3 and action = 'forget' and tenant = $1 and consumer = $2 {replan}`, func(rows sqlstore.Rows) error {
+		var detail string
+		var at time.Time
+		err := rows.Scan(&detail, (*column.Time)(&at))
+		if coversRequest := !r.Prefix || strings.HasSuffix(detail, byPrefix); coversRequest {
+			last = timestamp.Latest(last, at)
+		}
+		return err
+	}, r.Tenant, r.Consumer, column.Stored(r.MessageKey))
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: look for an earlier erasure: %w", err)
+	}
+	if err := e.admin.detectCitus(ctx); err != nil {
+		return false, fmt.Errorf("inboxadmin: look for erased keys: %w", err)
+	}
+	selects, err := e.admin.dialect.SQL().SelectsKeys(ctx, e.admin.read, r, last)
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: look for erased keys: %w", err)
+	}
+	return selects, nil
+}
+
+func (e *eraseRun) add(done driver.Erased) {
+	done.Results += e.total.Results
+	done.Keys += e.total.Keys
+	done.Parked += e.total.Parked
+	done.Outbox += e.total.Outbox
+	done.Steps += e.total.Steps
+	done.Actions += e.total.Actions
+	done.OpenCalls = max(done.OpenCalls, e.total.OpenCalls)
+	e.total = done
+}
+
+// The stored detail of an erasure ends with these, if they apply.
+const (
+	byPrefix    = ", by prefix"
+	ofHashedKey = ", of the key with the SHA-256 "
+)
+
+func (e *eraseRun) action() PastAction {
+	r := &e.req
+	done := &e.total
+	action := PastAction{Action: "forget", Note: r.Note, Key: inbox.Key{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey}}
+	action.Detail = fmt.Sprintf("results: %d, keys: %d, parked: %d, steps: %d, outbox: %d, actions: %d", done.Results, done.Keys, done.Parked, done.Steps, done.Outbox, done.Actions)
+	action.Detail += openCallsDetail(done.OpenCalls)
+	if r.Prefix {
+		action.Detail += byPrefix
+	}
+	if r.Keys {
+		action.Action = "forget keys"
+		action.MessageKey = ""
+	}
+	if r.Keys && r.MessageKey != "" {
+		action.Detail += fmt.Sprintf("%s%x", ofHashedKey, sha256.Sum256([]byte(r.MessageKey)))
+	}
+	return action
+}
+
+func openCallsDetail(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprint(", open calls: ", n)
+}
+
+// CountErasable returns what Erase would report over all its calls. It changes nothing and ignores r.Limit and r.Before. It
+// returns an error if r has neither MessageKey nor Tenant.
+func (a *Admin) CountErasable(ctx context.Context, r driver.EraseRequest) (found driver.Erased, err error) {
+	r.Limit = MaxCount
+	if err = r.Validate(); err == nil {
+		err = a.detectCitus(ctx)
+	}
+	if err == nil {
+		found, err = a.dialect.SQL().CountErasable(ctx, a.read, &r)
+	}
+	if err != nil {
+		return driver.Erased{}, fmt.Errorf("inboxadmin: count erasable rows: %w", err)
+	}
+	return found, nil
+}

@@ -1,0 +1,46 @@
+package operations
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// ExpiredKeys counts the keys of a consumer that have expired and wait for the purge.
+type ExpiredKeys struct {
+	Consumer string
+	Count    int64
+	// Oldest is when the first of them expired.
+	Oldest time.Time
+}
+
+// Expired returns the backlog of the purge, ordered by consumer. Unlike Stats, it reads only the
+// MaxCount keys that expired first.
+func (a *Admin) Expired(ctx context.Context) ([]ExpiredKeys, error) {
+	now, err := a.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all, err := a.countExpired(ctx, firstExpired, now, MaxCount)
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: count the expired keys: %w", err)
+	}
+	return all, nil
+}
+
+// firstExpired selects the first $2 keys that expired up to $1.
+const firstExpired = `(select consumer, expires_at from @inbox where expires_at <= $1 order by expires_at limit $2) as oldest`
+
+// countExpired groups the keys that the SQL text from selects.
+func (a *Admin) countExpired(ctx context.Context, from string, args ...any) (all []ExpiredKeys, err error) {
+	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows sqlstore.Rows) error {
+		var e ExpiredKeys
+		err := rows.Scan(&e.Consumer, &e.Count, (*column.Time)(&e.Oldest))
+		all = append(all, e)
+		return err
+	}, args...)
+	return all, err
+}

@@ -1,0 +1,151 @@
+package operations
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/schema/tables"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
+)
+
+// Findings checks the database's settings, the inbox tables, the role's privileges, whether a source's messages are mostly rejected as
+// outside the window, whether processes use one name for different things, and the states of consumers and relays. It
+// lists the reports of lost commits and the sequences that lag behind their tables, counts
+// the undone keys that have not run again, and changes no row. The most severe findings come first.
+//
+// With an error it also returns the findings so far, for example with inbox.ErrNoSchema. The findings
+// are nil only if it could not read the settings.
+func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.Finding, error) {
+	tablesErr := a.store.Check(ctx)
+	privileges, accessErr := a.privilegeFindings(ctx)
+	if tablesErr != nil && errors.Is(accessErr, inbox.ErrPrivilege) {
+		return privileges, accessErr // The role cannot read the tables, or does not see them.
+	}
+	advice, err := a.store.Advise(ctx, r)
+	if err != nil {
+		return privileges, err
+	}
+	found := append([]inbox.Finding{}, inbox.WithStoreError(advice, tablesErr)...)
+	found = append(found, privileges...)
+	err = tablesErr
+	if err == nil {
+		refused, refusedErr := a.refusedSources(ctx, r.Consumer)
+		instances, instancesErr := a.Instances(ctx, "")
+		instances = slices.DeleteFunc(instances, func(i driver.Instance) bool { return r.Consumer != "" && i.Consumer != "" && i.Consumer != r.Consumer })
+		states, statesErr := a.stateFindings(ctx, r.Consumer)
+		losses, lossesErr := a.lossFindings(ctx, r.Consumer)
+		sequences := health.NewSequences(a.store.Checkpoints()).Check(ctx)
+		undone, undoneErr := a.undoneFindings(ctx, r.Consumer)
+		found = append(found, slices.Concat(refused, health.InstanceFindings(instances), states, losses, sequences, undone)...)
+		err = cmp.Or(refusedErr, instancesErr, statesErr, lossesErr, undoneErr)
+		if !errors.Is(accessErr, inbox.ErrPrivilege) {
+			err = cmp.Or(accessErr, err)
+		}
+	}
+	inbox.SortFindings(found)
+	return found, err
+}
+
+// privilegeFindings reports what the role lacks to run a consumer, with the error that a consumer would get. The outbox counts
+// only if the role has some privilege on it, and is only information, because a service may add messages without relaying them.
+func (a *Admin) privilegeFindings(ctx context.Context) (found []inbox.Finding, err error) {
+	err = a.store.CheckAccess(ctx, tables.Service)
+	if denied, ok := errors.AsType[*driver.PrivilegeError](err); ok {
+		found = append(found, health.PrivilegeFinding(denied))
+	} else if err != nil {
+		return nil, err
+	}
+	denied, ok := errors.AsType[*driver.PrivilegeError](a.store.CheckAccess(ctx, tables.Outbox))
+	if !ok {
+		return found, err
+	}
+	var hasSome, lacksSome bool
+	for _, t := range tables.All {
+		if t.Readers == tables.Relay {
+			hasSome = hasSome || denied.Missing[t.Name] != t.For(tables.Outbox)
+			lacksSome = lacksSome || denied.Missing[t.Name] != 0
+		}
+	}
+	if hasSome && lacksSome {
+		f := health.PrivilegeFinding(denied)
+		f.Code = health.OutboxPrivilegesCode
+		f.Severity = inbox.SeverityInfo
+		f.Meaning = "The role has only some of the privileges for the outbox. A relay needs them, but Outbox.Add needs only insert."
+		found = append(found, f)
+	}
+	return found, err
+}
+
+// refusedSource is a source with health.ManyOutsideWindow rejections since a time.
+type refusedSource struct {
+	consumer, source string
+	since            time.Time
+}
+
+// refusedSources takes each source's last health.ManyOutsideWindow rejections, and reports the source if
+// fewer messages have run since the oldest of them. Of a large table it considers only the keys that
+// recentKeys selects. An empty consumer means all.
+func (a *Admin) refusedSources(ctx context.Context, consumer string) (found []inbox.Finding, err error) {
+	var sources []refusedSource
+	var oldest time.Time
+	err = a.query(ctx, `select consumer, source, parked_at from (
+  select consumer, source, parked_at, row_number() over (partition by consumer, source order by id desc) as n
+  from (select id, consumer, source, parked_at from @inbox_parked where state = 'dead' and reason = $2 and `+selectedConsumer+`
+    order by id desc limit $4) as newest) as refused
+where n = $3`, func(rows sqlstore.Rows) error {
+		var s refusedSource
+		err := rows.Scan(&s.consumer, &s.source, (*column.Time)(&s.since))
+		sources = append(sources, s)
+		oldest = timestamp.Earliest(oldest, s.since)
+		return err
+	}, consumer, string(inbox.ReasonOutsideWindow), health.ManyOutsideWindow, ReadLimit)
+	if err == nil && len(sources) > 0 {
+		sources, err = a.withFewRuns(ctx, sources, oldest)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: count messages outside the window: %w", err)
+	}
+	for _, s := range sources {
+		found = append(found, inbox.Finding{
+			Code: health.OutsideWindowCode, Severity: inbox.SeverityWarning, Setting: "consumer " + s.consumer, Value: s.source,
+			Meaning: health.OutsideWindowMeaning, Advice: health.OutsideWindowAdvice(s.consumer, s.source),
+		})
+	}
+	return found, nil
+}
+
+// withFewRuns removes the sources of which health.ManyOutsideWindow messages have run since their rejections.
+func (a *Admin) withFewRuns(ctx context.Context, sources []refusedSource, oldest time.Time) ([]refusedSource, error) {
+	now, err := a.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	recent, err := a.recentKeys(ctx, oldest, now)
+	if err != nil {
+		return nil, err
+	}
+	list := sqlstore.List(sources, func(s refusedSource) []any { return []any{s.consumer, s.source, s.since.UnixMicro()} })
+	where, args := recent.condition(list, health.ManyOutsideWindow)
+	recovered := map[[2]string]bool{}
+	err = a.query(ctx, `with r as materialized (select t.consumer, t.source, {time t.since} as since from {list $1 consumer text, source text, since bigint} as t)
+select r.consumer, r.source from @inbox as i cross join r
+where (`+where+`) and i.consumer = r.consumer and i.source = r.source and i.processed_at >= r.since
+group by r.consumer, r.source having count(*) >= $2`, func(rows sqlstore.Rows) error {
+		var consumer, source string
+		err := rows.Scan(&consumer, &source)
+		recovered[[2]string{consumer, source}] = true
+		return err
+	}, args...)
+	return slices.DeleteFunc(sources, func(s refusedSource) bool {
+		return recovered[[2]string{s.consumer, s.source}] || !recent.includes(s.consumer)
+	}), err
+}

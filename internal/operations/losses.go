@@ -1,0 +1,69 @@
+package operations
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/health"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/internal/text/display"
+)
+
+// maxLossDetail limits the characters with which an action describes the dismissed reports.
+const maxLossDetail = 1000
+
+// DismissLosses deletes a consumer's reports of lost commits, which Findings lists, and returns them. It delivers no
+// message again. A running consumer drops the reports within about 5 s; a process without a Run, at a later request.
+//
+// The error wraps inbox.ErrNotFound if the consumer has no report and has never run.
+func (a *Admin) DismissLosses(ctx context.Context, consumer string) ([]driver.Loss, error) {
+	dismissed, err := a.deleteLosses(ctx, consumer)
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: dismiss the losses of consumer %q: %w", consumer, err)
+	}
+	if len(dismissed) == 0 {
+		return nil, nil
+	}
+	var summaries []string
+	for _, l := range health.OpenLossesFirst(dismissed, len(dismissed)) {
+		summaries = append(summaries, health.LossSummary(&l))
+	}
+	detail := display.Shortened(strings.Join(summaries, "; "), maxLossDetail)
+	return dismissed, a.record(ctx, PastAction{Action: "dismiss losses", Key: inbox.Key{Consumer: consumer}, Detail: detail})
+}
+
+// deleteLosses deletes by id, so that a report which arrives meanwhile stays.
+func (a *Admin) deleteLosses(ctx context.Context, consumer string) ([]driver.Loss, error) {
+	reports, err := a.store.Checkpoints().Losses(ctx, consumer)
+	if err != nil {
+		return nil, err
+	}
+	// The empty name has selected all consumers. A restore can take the registration of a name that has reports.
+	if consumer == "" || len(reports) == 0 {
+		return nil, a.requireConsumer(ctx, consumer)
+	}
+	if err := a.checkActions(ctx); err != nil {
+		return nil, err
+	}
+	var deletes []sqlstore.Statement
+	for _, l := range reports {
+		deletes = append(deletes, statement(`delete from @inbox_losses where id = $1`, l.ID))
+	}
+	return reports, a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, deletes...) })
+}
+
+// lossFindings leaves out the reports of retired consumers. An empty consumer means all.
+func (a *Admin) lossFindings(ctx context.Context, consumer string) ([]inbox.Finding, error) {
+	reports, err := a.store.Checkpoints().Losses(ctx, consumer)
+	if len(reports) == 0 {
+		return nil, err
+	}
+	if stats, err := a.readStates(ctx, consumer); err == nil {
+		reports = slices.DeleteFunc(reports, func(l driver.Loss) bool { return stats.States[l.Consumer].State == driver.Retired })
+	}
+	return health.LossFindings(reports), nil
+}

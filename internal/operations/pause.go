@@ -1,0 +1,162 @@
+package operations
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/loop/pause"
+)
+
+const maxPauseNote = 500
+
+// Pause stores a pause of a consumer, and returns it. The consumer's processes start no handler from at most 5 s
+// later, also after a restart. Running handlers finish. The Idempotency-Key middleware ignores the pause.
+//
+// Callers of Process get inbox.ErrPaused. A client that counts it as a failed delivery can drop the message.
+//
+// The pause ends after length, or with zero at Resume. A negative length is an error. note says who pauses and
+// why, in at most 500 bytes, and may be empty. A second call replaces the end and the note.
+//
+// If the consumer has never run, the error wraps inbox.ErrNotFound and names those that have.
+func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration, note string) (p driver.Pause, err error) {
+	if err = cmp.Or(driver.CheckConsumer(consumer), a.checkPause(length, note)); err == nil {
+		err = a.checkActions(ctx)
+	}
+	if err == nil {
+		err = a.requireConsumer(ctx, consumer)
+	}
+	if err == nil {
+		p, err = a.store.SavePause(ctx, driver.Pause{Consumer: consumer, Reason: driver.PauseOperator, Note: note}, length)
+	}
+	if err != nil {
+		return driver.Pause{}, fmt.Errorf("inboxadmin: pause consumer %q: %w", consumer, err)
+	}
+	return p, a.recordPause(ctx, &p)
+}
+
+// Resume ends the pause that Pause has stored, and the pauses that the consumer's processes have reported for a
+// dependency or the circuit breaker. It reports whether there was any. Its errors are those of Pause.
+//
+// If a breaker was open, the breakers stay closed for a minute, in which failures use attempts. A dependency that
+// still reports inbox.Outage pauses the consumer again.
+func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, err error) {
+	if err = cmp.Or(driver.CheckConsumer(consumer), a.checkPause(0, "")); err == nil {
+		err = a.checkActions(ctx)
+	}
+	if err == nil {
+		wasPaused, err = a.store.EndPause(ctx, driver.Pause{Consumer: consumer})
+	}
+	if err == nil {
+		var requested bool
+		requested, err = pause.RequestResume(ctx, a.store, consumer)
+		wasPaused = wasPaused || requested
+	}
+	if err == nil && !wasPaused {
+		err = a.requireConsumer(ctx, consumer)
+	}
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: resume consumer %q: %w", consumer, err)
+	}
+	if wasPaused {
+		err = a.record(ctx, PastAction{Action: "resume", Key: inbox.Key{Consumer: consumer}})
+	}
+	return wasPaused, err
+}
+
+// PauseOutbox is Pause for an outbox destination. Its messages are still added, and wait in the table.
+//
+// Destinations are not registered, so any valid name can be paused. unknown reports that the outbox has neither a
+// message nor a relay's lease with that name, which may then be misspelled.
+func (a *Admin) PauseOutbox(ctx context.Context, name string, length time.Duration, note string) (p driver.Pause, unknown bool, err error) {
+	if err = cmp.Or(checkDestination(name), a.checkPause(length, note)); err == nil {
+		err = a.checkActions(ctx)
+	}
+	if err == nil {
+		unknown, err = a.unknownDestination(ctx, name)
+	}
+	if err == nil {
+		p, err = a.store.SavePause(ctx, driver.Pause{Destination: name, Reason: driver.PauseOperator, Note: note}, length)
+	}
+	if err != nil {
+		return driver.Pause{}, false, fmt.Errorf("inboxadmin: pause destination %q: %w", name, err)
+	}
+	return p, unknown, a.recordPause(ctx, &p)
+}
+
+// ResumeOutbox is Resume for an outbox destination. An unknown name is not an error.
+func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, err error) {
+	if err = cmp.Or(checkDestination(name), a.checkPause(0, "")); err == nil {
+		err = a.checkActions(ctx)
+	}
+	if err == nil {
+		wasPaused, err = a.store.EndPause(ctx, driver.Pause{Destination: name})
+	}
+	if err != nil {
+		return false, fmt.Errorf("inboxadmin: resume destination %q: %w", name, err)
+	}
+	if wasPaused {
+		err = a.record(ctx, PastAction{Action: "resume", Destination: name})
+	}
+	return wasPaused, err
+}
+
+func (a *Admin) recordPause(ctx context.Context, p *driver.Pause) error {
+	action := PastAction{Action: "pause", Note: p.Note, Key: inbox.Key{Consumer: p.Consumer}, Destination: p.Destination}
+	if !p.Until.IsZero() {
+		action.Detail = "until " + p.Until.UTC().Format(time.RFC3339)
+	}
+	return a.record(ctx, action)
+}
+
+func (a *Admin) checkPause(length time.Duration, note string) error {
+	switch {
+	case length < 0:
+		return fmt.Errorf("length: %v: must not be negative", length)
+	case len(note) > maxPauseNote:
+		return fmt.Errorf("note: has %d bytes, at most %d are allowed", len(note), maxPauseNote)
+	case !utf8.ValidString(note) || strings.ContainsRune(note, 0):
+		return errors.New("note: must be valid UTF-8 without NUL")
+	}
+	return nil
+}
+
+// checkDestination rejects a name that package outbox rejects too.
+func checkDestination(name string) error {
+	switch {
+	case name == "" || len(name) > driver.MaxNameBytes:
+		return fmt.Errorf("destination: has %d bytes, must have from 1 to %d", len(name), driver.MaxNameBytes)
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || name != strings.TrimSpace(name):
+		return errors.New("destination: must be UTF-8 without control characters or surrounding spaces")
+	}
+	return nil
+}
+
+// unknownDestination reports whether the outbox has no trace of a destination.
+func (a *Admin) unknownDestination(ctx context.Context, name string) (unknown bool, err error) {
+	// Each of the two conditions on retry_at has its index.
+	err = a.read(ctx, statement(`select not exists (select 1 from @inbox_outbox_leases where destination = $1)
+  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is null)
+  and not exists (select 1 from @inbox_outbox where destination = $1 and retry_at is not null)`, name).Scan(&unknown))
+	return unknown, err
+}
+
+// pauses returns those of operators and of processes.
+func (a *Admin) pauses(ctx context.Context) ([]driver.Pause, error) {
+	all, err := a.store.Pauses(ctx, true)
+	return slices.DeleteFunc(all, pause.IsResumeRequest), err
+}
+
+func (r *statsReader) readPauses(ctx context.Context) (err error) {
+	r.stats.Pauses, err = r.admin.pauses(ctx)
+	r.stats.Pauses = slices.DeleteFunc(r.stats.Pauses, func(p driver.Pause) bool { return r.only != "" && p.Consumer != r.only })
+	return err
+}

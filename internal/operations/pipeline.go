@@ -1,0 +1,211 @@
+package operations
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+	"github.com/ackafter/ackafter/pipeline"
+)
+
+// OpenCall is a pipeline's call to another system whose outcome is unknown.
+type OpenCall struct {
+	// Key identifies the run.
+	inbox.Key
+	// ParkedID is the id of the run's dead letter. It is zero if the run has none, as for an HTTP request.
+	ParkedID int64
+	// Step is the call. The steps of a very long key cannot be found from its dead letter. Then only
+	// StartedAt and Error are set, from the dead letter, and Error names the call.
+	Step driver.Step
+}
+
+// OpenCalls returns the calls that wait for a decision, oldest first: those of dead letters, and then those of
+// stopped runs without a parked message, such as HTTP requests. Only the calls of dead letters with the reason
+// inbox.ReasonNeedsReconciliation have a Step.Request. Finding the others reads the whole table of steps.
+//
+// An empty consumer means all. limit is the maximum number of each kind; zero or negative: 100.
+func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
+	limit = pageLimit(limit)
+	calls, err := a.callsOfDeadLetters(ctx, consumer, limit)
+	if err != nil {
+		return nil, err
+	}
+	now, err := a.Now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.detectCitus(ctx); err != nil {
+		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
+	}
+	var ofOthers, ofStopped []OpenCall
+	err = a.read(ctx,
+		statement(callsOfOtherDeadLetters, consumer, now, limit).Each(scanOpenCall(&ofOthers)),
+		statement(callsOfStoppedRuns, consumer, now, limit).Each(scanOpenCall(&ofStopped)))
+	if err != nil {
+		return nil, fmt.Errorf("inboxadmin: list the open calls: %w", err)
+	}
+	return append(ofOldestDeadLetters(append(calls, ofOthers...), limit), ofStopped...), nil
+}
+
+func scanOpenCall(calls *[]OpenCall) func(sqlstore.Rows) error {
+	return func(rows sqlstore.Rows) error {
+		c := OpenCall{Step: driver.Step{Kind: "call", Status: driver.StepStarted}}
+		x := &c.Step
+		err := rows.Scan(&c.Tenant, &c.Consumer, &c.MessageKey, &x.Name, &x.Error, &x.Attempts, &x.CorrelationID, (*column.Time)(&x.StartedAt), &c.ParkedID)
+		*calls = append(*calls, c)
+		return err
+	}
+}
+
+// ofOldestDeadLetters sorts calls by their dead letters, and keeps those of the first limit.
+func ofOldestDeadLetters(calls []OpenCall, limit int) []OpenCall {
+	slices.SortStableFunc(calls, func(a, b OpenCall) int { return cmp.Compare(a.ParkedID, b.ParkedID) })
+	for i := range calls {
+		if i == 0 || calls[i].ParkedID != calls[i-1].ParkedID {
+			limit--
+		}
+		if limit < 0 {
+			return calls[:i]
+		}
+	}
+	return calls
+}
+
+// withOpenCalls defines s as the open calls of runs that have stopped by the time $2. It has a scalar subquery, so that the planner
+// looks up only the runs of open calls. An index of open calls would slow down every step. Citus runs s on the shards, and the rest
+// on the coordinator.
+const withOpenCalls = `with s as materialized (
+  select tenant, consumer, message_key, step, error, attempts, correlation_id, started_at from {started-steps} as c
+  where status = 'started' and kind = 'call' and ` + selectedConsumer + `
+    and (select i.status = 'processing' and (i.lease_until is null or i.lease_until <= $2) from @inbox as i
+      where i.tenant = c.tenant and i.consumer = c.consumer and i.message_key = c.message_key))
+`
+
+// parkedOfRun selects the parked message p of the run in row s. A conflict is another message, and does not continue the run.
+const parkedOfRun = `from @inbox_parked as p where p.tenant = {bytewise s.tenant} and p.consumer = s.consumer and p.message_key = s.message_key
+    and p.reason <> '` + string(inbox.ReasonConflict) + `'`
+
+const callsOfStoppedRuns = withOpenCalls + `select s.*, 0 from s where (select count(*) ` + parkedOfRun + `) = 0
+order by s.started_at, {bytewise s.tenant}, s.consumer, s.message_key limit $3`
+
+// callsOfOtherDeadLetters finds what callsOfDeadLetters leaves out: the attempts ran out, or an error became permanent, during an open call.
+const callsOfOtherDeadLetters = withOpenCalls + `select * from (select s.*, (select min(p.id) ` + parkedOfRun + `
+    and p.state = 'dead' and p.reason <> '` + string(inbox.ReasonNeedsReconciliation) + `') as parked_id from s) as c
+where parked_id is not null order by parked_id, started_at limit $3`
+
+// callsOfDeadLetters returns the calls of the dead letters that need reconciliation.
+func (a *Admin) callsOfDeadLetters(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
+	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
+		Consumer: consumer, State: driver.ParkedDead, Reason: inbox.ReasonNeedsReconciliation, Limit: limit,
+	})
+	if err != nil {
+		return nil, err
+	}
+	var calls []OpenCall
+	for i := range parked {
+		r := &parked[i]
+		steps, err := a.store.Steps(ctx, r.Key)
+		if err != nil {
+			return nil, err
+		}
+		if len(steps) == 0 {
+			calls = append(calls, OpenCall{Key: r.Key, ParkedID: r.ID, Step: driver.Step{StartedAt: r.ParkedAt, Error: r.Error}})
+		}
+		for j := range steps {
+			if pipeline.IsOpen(&steps[j]) {
+				calls = append(calls, OpenCall{Key: r.Key, ParkedID: r.ID, Step: steps[j]})
+			}
+		}
+	}
+	return calls, nil
+}
+
+// Steps returns the recorded steps of the run with exactly this key, in the order in which they began.
+// An empty tenant means no tenant, not all. An unknown key has no steps, and is no error.
+func (a *Admin) Steps(ctx context.Context, key inbox.Key) ([]driver.Step, error) {
+	return a.store.Steps(ctx, key)
+}
+
+// Resolved is the result of Admin.Resolve.
+type Resolved struct {
+	// Key identifies the run.
+	inbox.Key
+	// Retried is how many dead letters were retried. With none, the run continues when its message is
+	// delivered again.
+	Retried int
+	// Held is how many of those still wait for a running handler, see BulkResult.Held.
+	Held int
+}
+
+// RunCountError is returned by Admin.Resolve if its filter does not match exactly one unfinished
+// pipeline run. If no run matches, the error matches inbox.ErrNotFound.
+type RunCountError struct {
+	// Runs is the number of matching runs.
+	Runs int
+}
+
+func (e *RunCountError) Error() string {
+	return fmt.Sprintf("inboxadmin: resolve: the key has %d unfinished runs, need exactly one", e.Runs)
+}
+
+// Is reports whether target is inbox.ErrNotFound and no run matched.
+func (e *RunCountError) Is(target error) bool { return e.Runs == 0 && target == inbox.ErrNotFound }
+
+// Resolve records or corrects the outcome of a call, and retries the run's dead letter. It returns a
+// *RunCountError or the errors of pipeline.Resolve. If only the retry fails, the outcome stays
+// recorded: retry the dead letter with Apply.
+func (a *Admin) Resolve(ctx context.Context, f KeyFilter, step string, o pipeline.Outcome) (Resolved, error) {
+	runs, err := a.find(ctx, f)
+	if err != nil {
+		return Resolved{}, err
+	}
+	runs = slices.DeleteFunc(runs, func(r KeyRecord) bool { return r.Status != inbox.StatusProcessing })
+	if len(runs) != 1 {
+		return Resolved{}, &RunCountError{Runs: len(runs)}
+	}
+	return a.ResolveRun(ctx, runs[0].Key, step, o)
+}
+
+// ResolveRun is Resolve for the run with exactly this key: an empty tenant means no tenant, not all.
+// It returns the errors of pipeline.Resolve.
+func (a *Admin) ResolveRun(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) (Resolved, error) {
+	r := Resolved{Key: key}
+	if err := a.checkActions(ctx); err != nil {
+		return Resolved{}, fmt.Errorf("inboxadmin: resolve: %w", err)
+	}
+	if err := a.resolve(ctx, r.Key, step, o); err != nil {
+		return Resolved{}, err
+	}
+	action := PastAction{Action: "resolve", Key: key, Detail: "step " + step + " has not happened"}
+	if o.Happened {
+		action.Detail = "step " + step + " has happened"
+	}
+	if o.Happened && len(o.Result) == 0 {
+		action.Detail += ", with an empty result"
+	}
+	recordErr := a.record(ctx, action)
+	parked, err := a.store.ListParked(ctx, driver.ParkedFilter{
+		MessageKey: r.MessageKey, Consumer: r.Consumer, Tenant: r.Tenant, State: driver.ParkedDead,
+	})
+	// A wrong outcome may have made the run fail before it was corrected.
+	reasons := []inbox.Reason{inbox.ReasonNeedsReconciliation, inbox.ReasonPermanent, inbox.ReasonAttempts}
+	var ids []int64
+	for i := range parked {
+		if parked[i].Tenant == r.Tenant && slices.Contains(reasons, parked[i].Reason) { // An empty tenant in the filter matches all tenants.
+			ids = append(ids, parked[i].ID)
+		}
+	}
+	if err == nil && len(ids) > 0 {
+		retry := newBulkRun(a, BulkRequest{Action: Retry})
+		r.Retried, err = retry.change(ctx, ids)
+		retry.awaitHolds(ctx)
+		r.Held = retry.result.Held
+	}
+	return r, errors.Join(err, recordErr)
+}

@@ -1,0 +1,50 @@
+package operations
+
+import (
+	"context"
+
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// ReadLimit is how many rows Summary, Activity, Failures and Findings read with one query. It keeps
+// them cheap enough for a page that people reload during an incident. On Citus it applies to each shard.
+const ReadLimit = 200_000
+
+// pageLimit returns the size of a list for a caller's limit: 100 if there is none, and at most MaxCount.
+func pageLimit(limit int) int {
+	if limit <= 0 {
+		return 100
+	}
+	return min(limit, MaxCount)
+}
+
+// The statements of this package are templates of sqlstore.Dialect. The dialect converts a time.Time among their arguments.
+
+// query runs a statement and calls scan for each row.
+func (a *Admin) query(ctx context.Context, template string, scan func(sqlstore.Rows) error, args ...any) error {
+	return a.read(ctx, statement(template, args...).Each(scan))
+}
+
+func statement(template string, args ...any) sqlstore.Statement {
+	return sqlstore.Statement{SQL: template, Args: args}
+}
+
+// read is a sqlstore.Runner for queries.
+func (a *Admin) read(ctx context.Context, queries ...sqlstore.Statement) error {
+	return sqlstore.WrapNoSchema(a.run(ctx, queries...))
+}
+
+// run is read without the explanation of missing tables.
+func (a *Admin) run(ctx context.Context, statements ...sqlstore.Statement) error {
+	return a.dialect.Read(ctx, a.db, statements...)
+}
+
+// write calls do in a transaction of the store, and again after a transient error.
+func (a *Admin) write(ctx context.Context, do func(sqlstore.Runner) error) error {
+	return a.pool.Call(ctx, "write", func(ctx context.Context) error {
+		return sqlstore.Retry(ctx, func() error { return a.pool.Transact(ctx, do) })
+	})
+}
+
+// detectCitus lets the dialect find out whether Citus has distributed the tables. It asks the database until they exist.
+func (a *Admin) detectCitus(ctx context.Context) error { return a.dialect.SQL().Detect(ctx, a.read) }

@@ -1,0 +1,302 @@
+package operations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// RenameRequest holds the arguments of RenameConsumer.
+type RenameRequest struct {
+	// From and To are the consumer's old and new name. Both are required.
+	From, To string
+
+	// Tenant moves only this tenant's rows. Both names then get the horizon, and From can still run. It must
+	// receive no message of the tenant again, because each would be new to it. Empty: the whole consumer.
+	Tenant string
+
+	// Merge confirms that a consumer To, if it exists, is the same consumer as From. To then skips what From has handled.
+	Merge bool
+
+	// Stopped confirms that no process uses either name, where the database cannot tell: after a crash, and for
+	// webhooks, HTTP middleware and other callers of Process or Claim. It does not override a heartbeat or a lease.
+	Stopped bool
+
+	// DryRun only checks and counts.
+	DryRun bool
+}
+
+// RenameConsumer moves a consumer's keys, parked messages, pipeline steps, duplicate counts, crash records,
+// horizon, pause and registration to a new name, and updates the cause of its outbox messages. Stop every process of
+// both names first. Afterwards no release starts under the old name, unless it sets inbox.Config.ReplacesKey.
+//
+// It is one transaction, so an interruption changes nothing. With r.Tenant, the pause, the reports of lost commits and the
+// notices stay behind.
+//
+// If both names have a key, the finished row that expires last stays, and an unfinished run leaves its notices. If both have parked a message, a dead
+// letter takes precedence over a retry, and otherwise the earlier row stays. The horizon becomes the higher of the two.
+// Of two pauses, the one that ends last stays.
+//
+// The error wraps inbox.ErrNotFound if From has nothing to move, and inbox.ErrInFlight if a process is running.
+// It is also an error if r.Merge or r.Stopped is needed, if the key definitions differ, or if both names have an
+// unfinished run of one key.
+func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repaired, err error) {
+	err = errors.Join(driver.CheckConsumer(r.From), driver.CheckConsumer(r.To), driver.CheckTenant(r.Tenant))
+	switch {
+	case err != nil:
+	case r.From == r.To:
+		err = errors.New("the names must differ")
+	default:
+		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": driver.RenamedDefinition(r.To)}
+		if !r.DryRun {
+			err = a.checkActions(ctx)
+		}
+		if err == nil {
+			done, err = a.repair(ctx, r.DryRun, args, func(tx *repair) error { return (&rename{tx, r, a.dialect.SQL()}).run(ctx) })
+		}
+	}
+	if err != nil {
+		return done, fmt.Errorf("inboxadmin: rename consumer %q to %q: %w", r.From, r.To, err)
+	}
+	if r.DryRun {
+		return done, nil
+	}
+	return done, a.record(ctx, PastAction{Action: "rename", Key: inbox.Key{Tenant: r.Tenant, Consumer: r.To}, Detail: "from " + r.From + ", " + done.detail()})
+}
+
+// rename is the transaction of one RenameConsumer. In its statements, o is a row of the old name and n one
+// of the new name.
+type rename struct {
+	*repair
+	RenameRequest
+	sql *sqlstore.Dialect
+}
+
+func (r *rename) run(ctx context.Context) error {
+	r.write(ctx,
+		// The purge must not raise a horizon of the old name after it was copied.
+		`select 1 from @inbox_purges as p {lock p}`,
+		// A process that starts now waits at its registration.
+		`select 1 from @inbox_consumers as c where consumer in (:from, :to) order by consumer {lock c}`)
+	if err := r.checkNames(ctx); err != nil {
+		return err
+	}
+	if err := r.checkStopped(ctx); err != nil {
+		return err
+	}
+	both := `@inbox` + r.old() + ` and ` + twin("inbox", sameKey)
+	if r.any(ctx, `@inbox`+r.old()+` and o.status = 'processing' and `+twin("inbox", sameKey+` and n.status = 'processing'`)) {
+		return errors.New("both names have an unfinished run of the same key, whose steps cannot be merged: " +
+			"finish it under one name, or discard and undo it there")
+	}
+	r.Keys = r.count(ctx, `@inbox`+r.old())
+	r.Shared = r.count(ctx, both)
+	r.Parked = r.count(ctx, `@inbox_parked`+r.old())
+	r.Steps = r.count(ctx, `@inbox_steps`+r.old())
+	for _, table := range outboxTables {
+		r.Outbox += r.count(ctx, `@`+table+r.old())
+	}
+	r.moveRegistration(ctx)
+	r.storeNotices(ctx)
+	r.moveMessages(ctx)
+	r.moveHorizon(ctx)
+	r.movePause(ctx)
+	r.write(ctx, `update @inbox_actions as o set consumer = :to`+r.where())
+	if r.Tenant == "" {
+		r.write(ctx, `update @inbox_losses as o set consumer = :to where o.consumer = :from`)
+		r.write(ctx, `update @inbox_notices as o set consumer = :to where o.consumer = :from`)
+	}
+	// A process may have registered just before the lock.
+	if r.running(ctx) {
+		return errRunning
+	}
+	if !r.dryRun && (r.any(ctx, `@inbox`+r.old()) || r.any(ctx, `@inbox_parked`+r.old())) {
+		return errRunning
+	}
+	return nil
+}
+
+// old is the SQL that selects the rows to move. It goes after the name of a table that has a tenant.
+func (r *rename) old() string { return ` as o` + r.where() }
+
+func (r *rename) where() string {
+	if r.Tenant == "" {
+		return ` where o.consumer = :from`
+	}
+	return ` where o.tenant = :tenant and o.consumer = :from`
+}
+
+const (
+	sameKey     = `n.tenant = o.tenant and n.message_key = o.message_key`
+	sameMessage = sameKey + ` and n.fingerprint = o.fingerprint`
+)
+
+// twin is true if the new name has a row in table that meets a condition on n and o.
+func twin(table, condition string) string {
+	return `exists (select 1 from @` + table + ` as n where n.consumer = :to and ` + condition + `)`
+}
+
+// definition returns the key definition of the consumer :from or :to. If it was renamed, it has a successor instead.
+func (r *rename) definition(ctx context.Context, name string) (definition, successor string) {
+	r.read(ctx, `select coalesce(max(key_definition), '') from @inbox_consumers where consumer = `+name, &definition)
+	if to, ok := driver.RenamedTo(definition); ok {
+		return "", to
+	}
+	return definition, ""
+}
+
+func (r *rename) checkNames(ctx context.Context) error {
+	from, successor := r.definition(ctx, ":from")
+	to, _ := r.definition(ctx, ":to")
+	empty := !r.any(ctx, `@inbox`+r.old()) && !r.any(ctx, `@inbox_parked`+r.old())
+	switch {
+	case empty && successor != "":
+		return fmt.Errorf("%w: it was already renamed to %q", inbox.ErrNotFound, successor)
+	case empty && r.Tenant != "":
+		return fmt.Errorf("%w: it has no keys or parked messages of the tenant %q", inbox.ErrNotFound, r.Tenant)
+	case empty && from == "":
+		return fmt.Errorf("%w: there is no such consumer", inbox.ErrNotFound)
+	case from != "" && to != "" && from != to:
+		return fmt.Errorf("the new name belongs to a consumer with other keys, made by %q and not by %q", to, from)
+	case !r.Merge && (to != "" || r.any(ctx, `@inbox where consumer = :to`) || r.any(ctx, `@inbox_parked where consumer = :to`)):
+		return errors.New("the new name is in use, and its consumer would skip every message that the old one has handled: " +
+			"if both are the same consumer, confirm that with Merge (--merge)")
+	}
+	return nil
+}
+
+var errRunning = fmt.Errorf("%w: a process of one of the names is running: stop it; after a crash, wait %v and until its leases end",
+	inbox.ErrInFlight, driver.InstanceTimeout)
+
+// running reports whether either name has a recent heartbeat.
+func (r *rename) running(ctx context.Context) bool {
+	return r.any(ctx, `@inbox_runs where consumer in (:from, :to)
+  and beat_at > {now} - {interval `+strconv.FormatInt(driver.InstanceTimeout.Microseconds(), 10)+`}`)
+}
+
+// checkStopped returns an error while a process could handle a moved key again under the old name.
+func (r *rename) checkStopped(ctx context.Context) error {
+	const leased = ` where consumer in (:from, :to) and lease_until > {now}`
+	if r.running(ctx) || r.any(ctx, `@inbox`+leased) || r.any(ctx, `@inbox_parked`+leased+` and not `+sqlstore.HasHold) {
+		return errRunning
+	}
+	if r.Stopped {
+		return nil
+	}
+	// Only Run records its stop, and it then deletes its heartbeat.
+	if r.any(ctx, `@inbox_runs where consumer = :from`) || r.any(ctx, `@inbox where consumer = :from
+  and processed_at > coalesce((select max(c.last_seen_at) from @inbox_consumers as c where c.consumer = :from), {-infinity})`) {
+		return errors.New("the old name has no recorded stop, as after a crash or for a webhook, and a process that still runs " +
+			"would handle duplicates again: make sure that none does, and confirm that with Stopped (--stopped)")
+	}
+	return nil
+}
+
+func (r *rename) moveRegistration(ctx context.Context) {
+	if from, _ := r.definition(ctx, ":from"); from != "" {
+		r.write(ctx, `insert into @inbox_consumers as c (consumer, key_definition, retention_us, first_seen_at, last_seen_at)
+select :to, key_definition, retention_us, first_seen_at, last_seen_at from @inbox_consumers as o where consumer = :from
+on conflict (consumer) do update set
+  retention_us = case when c.key_definition = excluded.key_definition then c.retention_us else excluded.retention_us end,
+  key_definition = excluded.key_definition,
+  first_seen_at = {least c.first_seen_at, excluded.first_seen_at}, last_seen_at = {greatest c.last_seen_at, excluded.last_seen_at}`)
+	}
+	if r.Tenant != "" {
+		return
+	}
+	r.write(ctx, `insert into @inbox_consumers (consumer, key_definition, first_seen_at, last_seen_at) values (:from, :renamed, {now}, {now})
+on conflict (consumer) do update set key_definition = excluded.key_definition`)
+	const old = ` where o.consumer = :from`
+	r.move(ctx, "inbox_runs", old, `n.run_id = o.run_id`)
+	r.move(ctx, "inbox_rereads", old, `n.source = o.source and n.id = o.id`)
+}
+
+// move renames the rows of a table, and deletes those whose key the new name already has.
+func (r *rename) move(ctx context.Context, table, rows, same string) {
+	r.delete(ctx, table, "o", rows+` and `+twin(table, same))
+	r.write(ctx, `update @`+table+` as o set consumer = :to`+rows)
+}
+
+// caution ranks the parked row p. Of two rows of one message the higher one stays, so that a merge neither
+// drops the only body nor runs a message that waits for an operator. Of two equal ones the earlier stays,
+// because the id is its place in the lane.
+func caution(p string) string {
+	return `case when ` + p + `.reason = '` + string(inbox.ReasonEffectsUnknown) + `' then 3 when ` +
+		p + `.state = 'dead' then 2 when ` + p + `.state = 'discarded' then 0 else 1 end`
+}
+
+// storeNotices stores the notices of the unfinished runs whose key the other name has finished. moveMessages deletes their steps.
+func (r *rename) storeNotices(ctx context.Context) {
+	if r.err != nil || r.dryRun || r.Shared == 0 {
+		return
+	}
+	steps := r.bind(`from @inbox_steps as s where s.consumer in (:from, :to) and exists (select 1 from @inbox as o
+  join @inbox as n on ` + sameKey + r.where() + ` and n.consumer = :to and o.tenant = s.tenant and o.message_key = s.message_key
+    and (s.consumer = :from and o.status = 'processing' or s.consumer = :to and n.status = 'processing'))`)
+	var writes []sqlstore.Statement
+	if writes, r.err = r.sql.NoticesOf(ctx, r.send, steps); r.err == nil {
+		r.err = r.send(ctx, writes...)
+	}
+}
+
+func (r *rename) moveMessages(ctx context.Context) {
+	// replacedBy selects the new name's rows for whose old row in a table the condition holds.
+	replacedBy := func(table, condition string) string {
+		return ` where n.consumer = :to and exists (select 1 from @` + table + r.old() + ` and ` + condition + `)`
+	}
+	r.delete(ctx, "inbox", "n", replacedBy("inbox", sameKey+` and o.status = 'done'
+  and (n.status <> 'done' or n.expires_at is not null and (o.expires_at is null or o.expires_at > n.expires_at))`))
+	r.delete(ctx, "inbox_parked", "n", replacedBy("inbox_parked", sameMessage+` and (`+caution("o")+`, n.id) > (`+caution("n")+`, o.id)`))
+	// Steps and duplicate counts stay with the row of their key.
+	for _, table := range []string{"inbox_steps", "inbox_replays"} {
+		r.delete(ctx, table, "n", replacedBy("inbox", sameKey)+` and not exists (select 1 from @inbox as i
+  where i.tenant = n.tenant and i.consumer = n.consumer and i.message_key = n.message_key)`)
+		r.delete(ctx, table, "o", r.where()+` and `+twin("inbox", sameKey))
+	}
+	r.move(ctx, "inbox", r.where(), sameKey)
+	r.move(ctx, "inbox_parked", r.where(), sameMessage)
+	// A message may have waited for a row that was merged away. It is due now, as after a discard.
+	r.change(ctx, sqlstore.Change{Table: "inbox_parked", As: "p", Set: `next_attempt_at = {now}`,
+		Where: `p.consumer = :to and p.state = 'waiting' and p.lane <> {empty}
+  and not exists (select 1 from @inbox_parked as q
+    where q.consumer = p.consumer and q.lane = p.lane and {in-lanes q} and q.id < p.id)`})
+	r.move(ctx, "inbox_steps", r.where(), sameKey+` and n.step = o.step`)
+	r.move(ctx, "inbox_replays", r.where(), sameKey)
+	r.move(ctx, "inbox_starts", r.where(), sameMessage)
+	for _, table := range outboxTables {
+		r.write(ctx, `update @`+table+` as o set consumer = :to`+r.where())
+	}
+}
+
+// movePause moves an operator's pause. The reports of processes expire by themselves.
+func (r *rename) movePause(ctx context.Context) {
+	const old = ` where o.worker = '' and o.consumer = :from`
+	if r.Tenant != "" || !r.any(ctx, `@inbox_pauses as o`+old) {
+		return
+	}
+	r.delete(ctx, "inbox_pauses", "n", ` where n.worker = '' and n.consumer = :to and n.until is not null
+  and exists (select 1 from @inbox_pauses as o`+old+` and (o.until is null or o.until > n.until))`)
+	r.move(ctx, "inbox_pauses", old, `n.worker = ''`)
+}
+
+// moveHorizon gives the new name a horizon that covers what either name has purged.
+func (r *rename) moveHorizon(ctx context.Context) {
+	// A partition without a row has its consumer's event time, which is in the row without a source.
+	const inherit = `insert into @inbox_horizons (consumer, source, event_time, updated_at)
+select whole.consumer, other.source, whole.event_time, whole.updated_at from @inbox_horizons as whole, @inbox_horizons as other
+where whole.consumer in (:from, :to) and whole.source = '' and other.consumer in (:from, :to) and other.consumer <> whole.consumer
+on conflict (consumer, source) do nothing`
+	r.write(ctx, inherit, `insert into @inbox_horizons as h (consumer, source, position, event_time, updated_at)
+select :to, source, position, event_time, updated_at from @inbox_horizons as o where consumer = :from
+on conflict (consumer, source) do update set updated_at = {greatest h.updated_at, excluded.updated_at},
+  position = case when h.position is null or excluded.position > h.position then excluded.position else h.position end,
+  event_time = case when h.event_time is null or excluded.event_time > h.event_time then excluded.event_time else h.event_time end`)
+	if r.Tenant == "" {
+		r.write(ctx, `delete from @inbox_horizons where consumer = :from`)
+	}
+}

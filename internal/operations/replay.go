@@ -1,0 +1,273 @@
+package operations
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/loop/lanehold"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// ReplayRequest holds the arguments of Admin.StartReplay.
+type ReplayRequest struct {
+	// Consumer is required.
+	Consumer string
+
+	// From names the source for the stored action. Selection says which of its messages are replayed; only its hash is stored. If
+	// the consumer's last replay with both texts began within a day and is unfinished, this one continues it under the same ID.
+	From, Selection string
+
+	// Lane returns the lane that the consumer's source gives to a message. It is used only for a source that does not report
+	// its lanes, such as a broker.FedSource or a source that no instance runs. Nil: the messages for such a source are rejected.
+	Lane func(*broker.Message) (string, error)
+
+	// Live returns the Source, Key and Headers with which the consumer would get a new message of the same entity. They
+	// decide the lane. Set it if the messages come from another Kafka topic, or if the topic has got more partitions since.
+	// An error rejects the message. Nil: the message's own values.
+	Live func(*broker.Message) (*broker.Message, error)
+
+	// Unordered gives the messages no lane, so they run in any order and beside live messages. Default false.
+	Unordered bool
+
+	// RunOutsideWindow runs messages that are behind the horizon, although they may have been handled. That includes messages
+	// that are already dead letters for this reason, unless they block their lanes. Default false: they become dead letters,
+	// unless the consumer's OnOutsideWindow runs them.
+	RunOutsideWindow bool
+
+	// Timeout limits each database call. Zero or negative: 30 s.
+	Timeout time.Duration
+
+	// OnProgress, if set, is called several times a second by Deliver and Finish.
+	OnProgress func(ReplayStatus)
+}
+
+// ReplayStatus says what has become of a replay's messages. Stored is the sum of the other counts. They leave out what an
+// earlier, interrupted run has finished.
+type ReplayStatus struct {
+	// ID starts the error text of the replay's dead letters, in the form "replay ID: ".
+	ID string
+	// Started is when the first run with this ID began, by the database's clock.
+	Started time.Time
+
+	Stored         int
+	Handled        int // the handler ran and committed
+	AlreadyHandled int // the key was handled before
+	AlreadyParked  int // the message was parked, a dead letter or discarded before, and stays so
+	Skipped        int // by the consumer's Filter or OnConflict, or by an operator
+	Dead           int // the message became a dead letter
+	Pending        int // the consumer has yet to run it
+	Blocked        int // it runs after a failed message that blocks its lane
+
+	// DeadLetters are those of all runs with this ID. Finish sets it.
+	DeadLetters []driver.ParkedGroup
+}
+
+// Replay delivers messages to one running consumer through the parked table. The consumer derives their keys, and
+// treats them like redeliveries for which inbox.IsReplay is true. A failing one gets at most three attempts.
+//
+// After an error or a crash, stored messages still run. Deliver all messages again; the consumer skips those that it has handled.
+// A Replay must not be used concurrently, and needs no closing.
+type Replay struct {
+	admin   *Admin
+	req     ReplayRequest
+	id      intake.ID
+	status  ReplayStatus
+	holds   lanehold.Releaser
+	refused refusedRecords
+
+	consumer *runningConsumer
+	readAt   time.Time // of consumer
+	ranAt    time.Time // when it last had an instance
+
+	runStart time.Time // by the database's clock
+	begun    bool
+	record   *actionRecord // nil if the action is not stored
+	window   int           // how many messages the next batch may have
+}
+
+// StartReplay checks that the consumer can take a replay, and changes nothing. The error wraps inbox.ErrNotFound for an
+// unknown consumer. It also rejects a consumer that is stopped or paused, or runs no parked messages.
+func (a *Admin) StartReplay(ctx context.Context, req ReplayRequest) (*Replay, error) {
+	const defaultTimeout = 30 * time.Second
+	req.Timeout = cmp.Or(max(req.Timeout, 0), defaultTimeout)
+	r := &Replay{admin: a, req: req, holds: lanehold.Releaser{Store: a.store.LaneHolds(), Consumer: req.Consumer}, window: firstWindow}
+	if err := r.call(ctx, r.start); err != nil {
+		return nil, r.wrap(err)
+	}
+	return r, nil
+}
+
+// CheckReplay is for a replay that starts later. It returns the errors of StartReplay, except for a consumer that is only paused or
+// stopped. Its result is Replay.Check for the instances that run, or else those that ran last.
+func (a *Admin) CheckReplay(ctx context.Context, req ReplayRequest) (check func(*broker.Message) error, err error) {
+	r := &Replay{admin: a, req: req}
+	if err := r.preview(ctx); err != nil {
+		return nil, r.wrap(err)
+	}
+	return r.Check, nil
+}
+
+func (r *Replay) preview(ctx context.Context) error {
+	if err := r.checkName(ctx); err != nil {
+		return err
+	}
+	instances, err := r.admin.Instances(ctx, r.req.Consumer)
+	if err != nil {
+		return err
+	}
+	isStopped := !slices.ContainsFunc(instances, func(i driver.Instance) bool { return i.Live })
+	if isStopped && len(instances) > 0 {
+		instances[len(instances)-1].Live = true
+	}
+	r.consumer = sumReports(instances)
+	r.consumer.paused = false
+	return r.consumer.refusal()
+}
+
+func (r *Replay) checkName(ctx context.Context) error {
+	if err := driver.CheckConsumer(r.req.Consumer); err != nil {
+		return err
+	}
+	return r.admin.CheckConsumer(ctx, r.req.Consumer)
+}
+
+func (r *Replay) start(ctx context.Context) (err error) {
+	if err := r.checkName(ctx); err != nil {
+		return err
+	}
+	if err := r.readConsumer(ctx); err != nil {
+		return err
+	}
+	// Deleting a dead letter that blocks its lane would let the waiting messages run first.
+	if r.req.RunOutsideWindow && !r.stopsAtDead() {
+		if r.refused, err = r.admin.refusedRecords(ctx, r.req.Consumer); err != nil {
+			return err
+		}
+	}
+	return r.chooseID(ctx)
+}
+
+// hold returns the length of the hold of a replay row with a lane; zero if it needs none.
+func (r *Replay) hold() time.Duration {
+	if isSerial := r.admin.store.SingleWriter() && !r.consumer.leases; isSerial {
+		return 0
+	}
+	return r.consumer.longest
+}
+
+func (r *Replay) usesLanes() bool {
+	mayHaveLanes := r.req.Lane != nil || len(r.consumer.withLanes()) > 0
+	return mayHaveLanes && !r.req.Unordered
+}
+
+// readConsumer notices if the consumer stops or changes. It allows for a restart.
+func (r *Replay) readConsumer(ctx context.Context) error {
+	if time.Since(r.readAt) < time.Second {
+		return nil
+	}
+	consumer, err := r.admin.runningConsumer(ctx, r.req.Consumer)
+	if err != nil {
+		return err
+	}
+	r.readAt = time.Now()
+	if mayRestart := consumer.live == 0 && time.Since(r.ranAt) < r.req.Timeout; mayRestart {
+		return nil
+	}
+	if err := consumer.refusal(); err != nil {
+		return err
+	}
+	if r.consumer != nil { // A starting instance deletes the reports of stopped ones.
+		consumer.keepSources(r.consumer.sources)
+	}
+	r.consumer = consumer
+	r.ranAt = r.readAt
+	return nil
+}
+
+// Check returns the error with which Deliver would reject m, which usually wraps ErrUnknownLane. It sends no query.
+func (r *Replay) Check(m *broker.Message) error {
+	_, err := r.laneOf(m)
+	return r.wrap(err)
+}
+
+func (r *Replay) laneOf(m *broker.Message) (string, error) {
+	switch {
+	case m == nil:
+		return "", errors.New("a message must not be nil")
+	case sqlstore.Text(m.ID) != m.ID:
+		return "", errors.New("the message id is too long, or is not valid UTF-8, so its key could change when it is stored")
+	case r.req.Unordered:
+		return "", nil
+	}
+	var lane string
+	var err error
+	if r.req.Live != nil {
+		m, err = r.req.Live(m)
+	}
+	if err == nil {
+		lane, err = r.consumer.laneOf(m, r.req.Lane)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrUnknownLane, err)
+	}
+	return lane, nil
+}
+
+// Deliver stores messages in their order. It stays only a little ahead of the consumer, and so waits for it. Besides the
+// errors of StartReplay and Check, it returns an error if too many messages are blocked, or if a message has become a dead
+// letter that blocks its lane.
+func (r *Replay) Deliver(ctx context.Context, messages ...*broker.Message) error {
+	for len(messages) > 0 {
+		n, err := r.deliverBatch(ctx, messages)
+		if err != nil {
+			return r.wrap(err)
+		}
+		messages = messages[n:]
+	}
+	return nil
+}
+
+// Finish waits until no message is pending, and marks the stored action as finished. It has the errors of Deliver.
+func (r *Replay) Finish(ctx context.Context) error {
+	if !r.begun {
+		return nil
+	}
+	if err := r.awaitPending(ctx, 0); err != nil {
+		return r.wrap(err)
+	}
+	return r.wrap(r.call(ctx, func(ctx context.Context) (err error) {
+		own := driver.ParkedFilter{Consumer: r.req.Consumer, State: driver.ParkedDead, Error: r.id.Prefix()}
+		if r.status.DeadLetters, err = r.admin.store.GroupParked(ctx, own); err != nil {
+			return err
+		}
+		return r.recordEnd(ctx)
+	}))
+}
+
+// Status returns the counts so far. It sends no query.
+func (r *Replay) Status() ReplayStatus {
+	s := r.status
+	s.ID = string(r.id)
+	s.Handled = max(s.Stored-s.AlreadyHandled-s.AlreadyParked-s.Skipped-s.Dead-s.Pending-s.Blocked, 0)
+	return s
+}
+
+func (r *Replay) call(ctx context.Context, do func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, r.req.Timeout)
+	defer cancel()
+	return do(ctx)
+}
+
+func (r *Replay) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("inboxadmin: replay to consumer %q: %w", r.req.Consumer, err)
+}

@@ -1,0 +1,67 @@
+package operations
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// RetireConsumer takes a name that is no longer used off the overview and out of the findings. It deletes only the
+// name's heartbeats: keys, dead letters, horizons and reports of lost commits stay. The name returns when a process
+// starts under it, or when one of its parked messages is due. changed is false if it was already retired.
+//
+// The error wraps inbox.ErrNotFound if the consumer has never run, and inbox.ErrInFlight if it has a live instance,
+// or parked messages that are not dead. Callers of Process have no heartbeat, so they do not prevent it.
+func (a *Admin) RetireConsumer(ctx context.Context, name string) (changed bool, err error) {
+	if changed, err = a.retire(ctx, name); err != nil {
+		return false, fmt.Errorf("inboxadmin: retire consumer %q: %w", name, err)
+	}
+	if !changed {
+		return false, nil
+	}
+	return true, a.record(ctx, PastAction{Action: "retire", Key: inbox.Key{Consumer: name}})
+}
+
+// inUseError matches inbox.ErrInFlight.
+type inUseError string
+
+func (e inUseError) Error() string        { return string(e) }
+func (e inUseError) Is(target error) bool { return target == inbox.ErrInFlight }
+
+func (a *Admin) retire(ctx context.Context, name string) (changed bool, err error) {
+	if err := a.requireConsumer(ctx, name); err != nil {
+		return false, err
+	}
+	stats, err := a.readStates(ctx, name)
+	if err != nil || stats.States[name].State == driver.Retired {
+		return false, err
+	}
+	for _, c := range stats.Consumers {
+		if c.Instances > 0 {
+			return false, inUseError("it has a live instance: stop it; after a crash, wait " + driver.InstanceTimeout.String())
+		}
+	}
+	var pending bool
+	err = a.run(ctx, statement(`select exists (select 1 from @inbox_parked as p where p.consumer = $1 and `+sqlstore.IsPending+`)`, name).Scan(&pending))
+	if err != nil {
+		return false, err
+	}
+	if pending {
+		return false, inUseError("parked messages wait for it: run or discard them; `ackafter dead list --all` shows them")
+	}
+	// driver.RetiredAt in last_seen_at marks the name as retired. A process that starts meanwhile stores its
+	// heartbeats again, and they take precedence over that value.
+	args := []any{name}
+	writes := []sqlstore.Statement{
+		{SQL: `delete from @inbox_runs where consumer = $1`, Args: args},
+		{SQL: `update @inbox_consumers set last_seen_at = $2 where consumer = $1`, Args: []any{name, driver.RetiredAt}},
+		{SQL: `delete from @inbox_instances where consumer = $1`, Args: args},
+	}
+	if err := a.checkActions(ctx); err != nil {
+		return false, err
+	}
+	return true, a.write(ctx, func(run sqlstore.Runner) error { return run(ctx, writes...) })
+}

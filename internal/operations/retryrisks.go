@@ -1,0 +1,80 @@
+package operations
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/sqlstore"
+)
+
+// windows holds the retention of each consumer whose keys expire.
+type windows map[string]time.Duration
+
+func (a *Admin) windows(ctx context.Context) (windows, error) {
+	consumers, err := a.Consumers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := windows{}
+	for _, c := range consumers {
+		if c.Retention > 0 {
+			all[c.Name] = c.Retention
+		}
+	}
+	return all, nil
+}
+
+func isOutsideWindow(row *driver.ParkedRecord) bool {
+	return row.State == driver.ParkedDead && row.Reason == inbox.ReasonOutsideWindow
+}
+
+// isOlder reports whether row counts in BulkResult.OlderThanWindow.
+func (w windows) isOlder(row *driver.ParkedRecord, now time.Time) bool {
+	window, expires := w[row.Consumer]
+	if !expires || row.State != driver.ParkedDead || isOutsideWindow(row) {
+		return false
+	}
+	age := now.Sub(row.ParkedAt)
+	// A conflict's event may have been handled before it arrived. If it came later than this, the consumer checks the horizon.
+	delay := row.ParkedAt.Sub(row.EventTime)
+	isTimelyConflict := row.Reason == inbox.ReasonConflict && delay > 0 && delay < window/2
+	if isTimelyConflict {
+		age += delay
+	}
+	return age > window
+}
+
+// countOlderThanWindow returns Preview.OlderThanWindow.
+func (a *Admin) countOlderThanWindow(ctx context.Context, r *BulkRequest) (n int, err error) {
+	all, err := a.windows(ctx)
+	if err != nil || len(all) == 0 {
+		return 0, err
+	}
+	now, err := a.Now(ctx)
+	if err != nil {
+		return 0, err
+	}
+	f := r.Filter
+	shortest := slices.Min(slices.Collect(maps.Values(all)))
+	if latest := now.Add(-shortest / 2); f.Before.IsZero() || f.Before.After(latest) {
+		f.Before = latest
+	}
+	where, args, err := a.dialect.SQL().ParkedCondition(ctx, a.read, &f, r.IDs, r.Shown)
+	if err != nil {
+		return 0, err
+	}
+	err = a.query(ctx, `select p.consumer, p.state, p.reason, p.parked_at, p.event_time from @inbox_parked as p where `+where, func(rows sqlstore.Rows) error {
+		var row driver.ParkedRecord
+		err := rows.Scan(&row.Consumer, &row.State, &row.Reason, (*column.Time)(&row.ParkedAt), (*column.Time)(&row.EventTime))
+		if r.skipReason(row.State, row.Reason) == "" && all.isOlder(&row, now) {
+			n++
+		}
+		return err
+	}, args...)
+	return n, err
+}
