@@ -115,7 +115,7 @@ const maxAskAgain = 5 * time.Second
 // inFlight is the response while the first request is in progress.
 func (m *Middleware[Tx]) inFlight(err error) ending {
 	after := time.Second
-	if leased := (*inbox.LeasedError)(nil); errors.As(err, &leased) {
+	if leased := (*driver.LeasedError)(nil); errors.As(err, &leased) {
 		after = min(leased.Left, maxAskAgain)
 	}
 	return ending{err: err, problem: newProblem(m.cfg.InFlight, codeInFlight, "Request in progress",

@@ -90,7 +90,7 @@ func TestCheckStore(t *testing.T) {
 	}{
 		"all is well":             {advise: none},
 		"no tables":               {check: inbox.ErrNoSchema, advise: none, want: []string{"tables_missing"}},
-		"other tables":            {check: &inbox.SchemaVersionError{Have: 1, Need: 2}, advise: none, want: []string{"tables_version"}},
+		"other tables":            {check: &driver.SchemaVersionError{Have: 1, Need: 2}, advise: none, want: []string{"tables_version"}},
 		"something else":          {check: errSQL, advise: none, want: []string{"store"}},
 		"explained by a finding":  {check: errSQL, advise: says("foreign_keys", inbox.SeverityError), want: []string{"foreign_keys"}},
 		"not explained by it":     {check: errSQL, advise: says("some", inbox.SeverityInfo), want: []string{"store", "some"}},

@@ -16,7 +16,7 @@ var (
 	ErrNoSchema = driver.ErrNoSchema
 
 	// ErrSchemaVersion: this release cannot use the version of the inbox tables. Store.Check, Run
-	// and Process return it, as a *SchemaVersionError.
+	// and Process return it.
 	ErrSchemaVersion = driver.ErrSchemaVersion
 
 	// ErrPrivilege: the database role lacks a privilege that a consumer, the idempotency middleware or a relay
@@ -80,21 +80,9 @@ var (
 	ErrPanic = errors.New("the handler panicked")
 )
 
-// The error types of the stores. Package driver documents their fields.
-type (
-	// KeyDefinitionError means that the consumer's stored keys were made by another key function,
-	// so every message would count as new. Run and Process return it; see Config.ReplacesKey.
-	KeyDefinitionError = driver.KeyDefinitionError
-
-	// SchemaVersionError is an ErrSchemaVersion with both versions.
-	SchemaVersionError = driver.SchemaVersionError
-
-	// StatementError is the failed statement of an ErrSwallowed.
-	StatementError = driver.StatementError
-
-	// LeasedError is an ErrInFlight for a key that a pipeline or a request holds under a lease.
-	LeasedError = driver.LeasedError
-)
+// KeyDefinitionError means that the consumer's stored keys were made by another key function,
+// so every message would count as new. Run and Process return it; see Config.ReplacesKey.
+type KeyDefinitionError = driver.KeyDefinitionError
 
 // PanicError is the error of a handler that panicked. It matches ErrPanic.
 type PanicError struct {

@@ -240,7 +240,7 @@ func (b *fakeBatch) Finish(ctx context.Context, i int, ok bool, result []byte) e
 	case tx.over:
 		return fmt.Errorf("fake: %w", inbox.ErrTxEnded)
 	case ok && tx.failed != nil:
-		return fmt.Errorf("fake: %w: %w", inbox.ErrSwallowed, &inbox.StatementError{SQL: "select 1/0", Err: tx.failed})
+		return fmt.Errorf("fake: %w: %w", inbox.ErrSwallowed, &driver.StatementError{SQL: "select 1/0", Err: tx.failed})
 	case ok:
 		b.effects = append(b.effects, tx.writes...)
 		b.finished[i] = result

@@ -92,7 +92,7 @@ func TestPausesCannotBeRead(t *testing.T) {
 		fault.Store(&errDown)
 		f.publish("a")
 		f.run(1, write, inbox.Config{})
-		for _, err := range []error{errDown, nil, errDown, errSQL, &inbox.SchemaVersionError{Have: 8, Need: 9}} {
+		for _, err := range []error{errDown, nil, errDown, errSQL, &driver.SchemaVersionError{Have: 8, Need: 9}} {
 			fault.Store(&err)
 			<-time.After(time.Minute)
 			f.wantEffects()

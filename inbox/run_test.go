@@ -737,7 +737,7 @@ func TestRunErrors(t *testing.T) {
 		want error
 	}{
 		{fmt.Errorf("fake: %w", inbox.ErrNoSchema), inbox.ErrNoSchema},
-		{&inbox.SchemaVersionError{Have: 3, Need: 4}, inbox.ErrSchemaVersion},
+		{&driver.SchemaVersionError{Have: 3, Need: 4}, inbox.ErrSchemaVersion},
 	} {
 		withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 			r.store.fault = func(op string, _ []string) error {

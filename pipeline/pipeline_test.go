@@ -168,7 +168,7 @@ func twoInstances[Tx any](r *rig[Tx]) {
 		first <- err
 	}()
 	<-calling
-	var leased *inbox.LeasedError
+	var leased *driver.LeasedError
 	if res, err := two.Process(r.Context(), order()); !errors.As(err, &leased) || res.Outcome != inbox.InFlight || leased.Left <= 0 {
 		r.Errorf("the second instance: outcome %q, %v", res.Outcome, err)
 	}

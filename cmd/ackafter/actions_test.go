@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -167,7 +168,7 @@ func checkRecords(t *testing.T, term *terminal, origin string) {
 	noError(t, err)
 	admin, err := operations.New(store, term.fixtureDB(), nil)
 	noError(t, err)
-	dashboard, err := inboxui.New(admin, &inboxui.Config{
+	dashboard, err := inboxui.New((*inboxadmin.Admin)(admin), &inboxui.Config{
 		AllowActions: true, AllowCorrections: true, ShowBodies: true, Timeout: time.Minute,
 		User: func(*http.Request) string { return "jo" }, Logger: slog.New(slog.DiscardHandler),
 	})

@@ -135,7 +135,7 @@ func (p *program) check(ctx context.Context, db *database, engine *replay.Engine
 		checkErr = cmp.Or(err, checkErr)
 	}
 	health.AcceptFindings(found, f.accept)
-	inbox.SortFindings(found)
+	health.SortFindings(found)
 	if err := cmp.Or(p.show(checkView(found)), checkErr); err != nil {
 		return err
 	}

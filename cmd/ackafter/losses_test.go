@@ -13,6 +13,7 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/driver"
@@ -77,7 +78,7 @@ func (term *terminal) overview() output {
 	term.t.Helper()
 	admin, err := operations.New(term.sqlStore(), term.fixtureDB(), nil)
 	noError(term.t, err)
-	dashboard, err := inboxui.New(admin, &inboxui.Config{Timeout: time.Minute, Logger: quiet()})
+	dashboard, err := inboxui.New((*inboxadmin.Admin)(admin), &inboxui.Config{Timeout: time.Minute, Logger: quiet()})
 	noError(term.t, err)
 	return term.get(dashboard, "/")
 }

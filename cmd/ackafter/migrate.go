@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 	"github.com/ackafter/ackafter/migrations"
@@ -141,7 +142,7 @@ func (p *program) migrateDown(ctx context.Context, yes bool) error {
 		dropped.From = have.Applied
 		if dropped.From > migrations.Version {
 			// This release lacks the down files of a newer one.
-			return &inbox.SchemaVersionError{Have: dropped.From, Need: migrations.Version}
+			return &driver.SchemaVersionError{Have: dropped.From, Need: migrations.Version}
 		}
 		if err := db.migrator().CheckDown(ctx, have.Applied); err != nil || have.Applied == 0 {
 			return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/operations"
@@ -124,7 +125,7 @@ func (p *program) runUI(ctx context.Context, admin *operations.Admin, access *ui
 // uiHandler returns the dashboard behind the access rules. It sets cfg.User.
 func uiHandler(admin *operations.Admin, access *uiAccess, cfg inboxui.Config) (http.Handler, error) {
 	cfg.User = access.user
-	dashboard, err := inboxui.New(admin, &cfg)
+	dashboard, err := inboxui.New((*inboxadmin.Admin)(admin), &cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -27,14 +27,14 @@ import (
 	"golang.org/x/sync/errgroup"
 	_ "modernc.org/sqlite"
 
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
-	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // mount returns a handler with the dashboard under /inbox/.
 func mount(store *inboxsql.Store, db *sql.DB, logger *slog.Logger) (http.Handler, error) {
-	admin, err := operations.New(store, db, nil)
+	admin, err := inboxadmin.New(store, db, nil)
 	if err != nil {
 		return nil, err
 	}

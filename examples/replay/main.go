@@ -36,8 +36,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -197,11 +197,11 @@ func (s *shop) undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	admin, err := operations.New(store, s.db, nil)
+	admin, err := inboxadmin.New(store, s.db, nil)
 	if err != nil {
 		return err
 	}
-	if _, err := admin.Undo(ctx, operations.UndoRequest{Consumer: "billing", MessageKeys: wrong}); err != nil {
+	if _, err := admin.Undo(ctx, inboxadmin.UndoRequest{Consumer: "billing", MessageKeys: wrong}); err != nil {
 		return err
 	}
 	s.tell("undo: %d keys are gone, and their bookings wait for the replay", len(wrong))

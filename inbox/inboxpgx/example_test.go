@@ -10,7 +10,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -43,7 +42,7 @@ func ExampleNew() {
 	}
 
 	_, err = consumer.Process(ctx, &broker.Message{Body: []byte(`{"orderId": "A1", "eventType": "order.paid"}`)})
-	fmt.Println("unavailable:", store.Classify(err) == driver.ClassUnavailable)
+	fmt.Println("unavailable:", store.Classify(err) == inbox.ClassUnavailable)
 	// Output: unavailable: true
 }
 

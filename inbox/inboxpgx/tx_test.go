@@ -486,7 +486,7 @@ func TestEveryWayToSwallowAnError(t *testing.T) {
 			for n, w := range swallowingWays() {
 				b := r.begin(fmt.Sprint("a", n), fmt.Sprint("b", n))
 				err := r.use(b, 0, true, w.do)
-				var st *inbox.StatementError
+				var st *driver.StatementError
 				want := w.sql
 				if want == "" {
 					want = "(sent on the connection itself, text not known)"

@@ -9,13 +9,13 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // Seeing to dead letters: what "ackafter dead list --group", "dead retry" and "dead
-// discard" do. Every store of this module can do it, see driver.ParkedAdmin.
+// discard" do. Package inboxadmin does it too, and records who did.
 func ExampleStore_RetryParked() {
 	ctx := context.Background()
 	db, remove := orders()
@@ -41,7 +41,7 @@ func ExampleStore_RetryParked() {
 	}
 	run(consumer, queue.Source(), done, 3)
 
-	groups, err := store.GroupParked(ctx, driver.ParkedFilter{Consumer: "billing", State: driver.ParkedDead})
+	groups, err := store.GroupParked(ctx, inboxadmin.ParkedFilter{Consumer: "billing", State: inboxadmin.ParkedDead})
 	must(err)
 	for _, g := range groups {
 		fmt.Println(g.Count, g.Reason)
@@ -49,7 +49,7 @@ func ExampleStore_RetryParked() {
 
 	// The bug is fixed. A-3 was a test order, and is given up.
 	fixed = true
-	rows, err := store.ListParked(ctx, driver.ParkedFilter{Failure: groups[0].Failure})
+	rows, err := store.ListParked(ctx, inboxadmin.ParkedFilter{Failure: groups[0].Failure})
 	must(err)
 	var again []int64
 	for _, r := range rows {
@@ -65,7 +65,7 @@ func ExampleStore_RetryParked() {
 	fmt.Println("retried", n)
 	run(consumer, queue.Source(), done, n)
 
-	rows, err = store.ListParked(ctx, driver.ParkedFilter{})
+	rows, err = store.ListParked(ctx, inboxadmin.ParkedFilter{})
 	must(err)
 	for _, r := range rows {
 		fmt.Println(r.MessageKey, r.State)

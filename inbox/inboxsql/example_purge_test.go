@@ -12,7 +12,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/migrations"
 )
 
@@ -63,7 +62,7 @@ func ExampleStore_Purge() {
 	deleted := 0
 	for left := true; left; {
 		// A grace is not needed here: nobody else writes.
-		step, err := store.Purge(ctx, driver.PurgeRequest{Limit: 1000})
+		step, err := store.Purge(ctx, inbox.PurgeRequest{Limit: 1000})
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -166,7 +166,7 @@ func TestFailedStatementCounts(t *testing.T) {
 				t.Fatalf("%s: no error", name)
 			}
 			err := b.Finish(ctx, 1, true, nil)
-			var st *inbox.StatementError
+			var st *driver.StatementError
 			if !errors.Is(err, inbox.ErrSwallowed) || !errors.As(err, &st) {
 				t.Errorf("%s: Finish: %v, want ErrSwallowed with the statement", name, err)
 			}
@@ -212,7 +212,7 @@ func TestErrorAmongRows(t *testing.T) {
 				_ = rows.Close() //nolint:sqlclosecheck // Not for every case.
 			}
 			err = b.Finish(t.Context(), 0, true, nil)
-			var st *inbox.StatementError
+			var st *driver.StatementError
 			if !errors.Is(err, inbox.ErrSwallowed) || !errors.As(err, &st) || st.SQL != query {
 				t.Errorf("%d rows read: Finish: %v, want ErrSwallowed with the query", reads, err)
 			}

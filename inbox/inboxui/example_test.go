@@ -12,13 +12,13 @@ import (
 
 	_ "modernc.org/sqlite"
 
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
-	"github.com/ackafter/ackafter/internal/operations"
 )
 
 func mountDashboard(mux *http.ServeMux, store *inboxsql.Store, db *sql.DB) error {
-	admin, err := operations.New(store, db, nil) // with inboxpgx, db is stdlib.OpenDBFromPool(pool)
+	admin, err := inboxadmin.New(store, db, nil) // with inboxpgx, db is stdlib.OpenDBFromPool(pool)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -41,7 +42,7 @@ type dashboard struct {
 //
 // New does not query the database. It returns an error for a nil admin, and one that names the field
 // for an invalid Config.
-func New(admin *operations.Admin, cfg *Config) (http.Handler, error) {
+func New(admin *inboxadmin.Admin, cfg *Config) (http.Handler, error) {
 	if admin == nil {
 		return nil, errors.New("inboxui: admin: must not be nil")
 	}
@@ -49,7 +50,7 @@ func New(admin *operations.Admin, cfg *Config) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &dashboard{admin: admin, cfg: full, origins: http.NewCrossOriginProtection(), connections: make(chan struct{}, maxConnections)}
+	d := &dashboard{admin: (*operations.Admin)(admin), cfg: full, origins: http.NewCrossOriginProtection(), connections: make(chan struct{}, maxConnections)}
 	for _, origin := range full.TrustedOrigins {
 		if err := d.origins.AddTrustedOrigin(origin); err != nil {
 			return nil, fmt.Errorf("inboxui: config: TrustedOrigins: %w", err)

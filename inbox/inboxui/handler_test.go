@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -24,7 +25,7 @@ func TestInvalidConfig(t *testing.T) {
 	for want, cfg := range map[string]*inboxui.Config{
 		"User: must be set": {AllowActions: true}, "Timeout = -1s": {Timeout: -time.Second}, "TrustedOrigins": {TrustedOrigins: []string{"admin.test"}},
 	} {
-		if _, err := inboxui.New(s.admin, cfg); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := inboxui.New((*inboxadmin.Admin)(s.admin), cfg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -90,7 +91,7 @@ func TestSlowDatabase(t *testing.T) {
 	awaitBlocked(0)
 
 	// Many requests take two connections, and release them when their users leave.
-	dashboard, err := inboxui.New(s.admin, &inboxui.Config{Timeout: time.Hour})
+	dashboard, err := inboxui.New((*inboxadmin.Admin)(s.admin), &inboxui.Config{Timeout: time.Hour})
 	noError(t, err)
 	ctx, leave := context.WithCancel(t.Context())
 	var requests sync.WaitGroup

@@ -129,7 +129,7 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		return own
 	})
 	health.AcceptFindings(v.Findings, r.cfg.AcceptFindings)
-	inbox.SortFindings(v.Findings)
+	health.SortFindings(v.Findings)
 	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
 	v.Lost = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Code == health.LossCode && f.Severity == inbox.SeverityWarning })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/fingerprint"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/internal/operations"
@@ -126,7 +127,7 @@ func (s *shop) open(t *testing.T, cfg inboxui.Config) *visitor {
 	cfg.Logger = slog.New(slog.NewTextHandler(v.log, nil))
 	cfg.User = func(r *http.Request) string { return r.Header.Get("User") }
 	var err error
-	v.handler, err = inboxui.New(s.admin, &cfg)
+	v.handler, err = inboxui.New((*inboxadmin.Admin)(s.admin), &cfg)
 	noError(t, err)
 	return v
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
@@ -91,7 +92,7 @@ func startDashboard[Tx any](r *dashboardRig, store inbox.Store[Tx], book func(ct
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.handler, err = inboxui.New(admin, &inboxui.Config{
+	r.handler, err = inboxui.New((*inboxadmin.Admin)(admin), &inboxui.Config{
 		AllowActions: true, ShowBodies: true, User: func(*http.Request) string { return r.user },
 		Timeout: browserPatience, Logger: slog.New(slog.NewJSONHandler(&r.actions, nil)),
 	})

@@ -17,11 +17,11 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/inbox/inboxui"
 	"github.com/ackafter/ackafter/integration_test/kit"
 	"github.com/ackafter/ackafter/integration_test/servers"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/kafka"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -41,7 +41,7 @@ func TestIncidents(t *testing.T) { //nolint:paralleltest // See TestDashboard.
 	s := &shop{T: t, program: kit.Build(t, "examples/shop"), command: kit.Build(t, "cmd/ackafter")}
 	s.open(1, 2)
 	store := kit.OrFatal(inboxsql.New(s.db))(t)
-	dashboard := kit.OrFatal(inboxui.New(kit.OrFatal(operations.New(store, s.db, nil))(t), &inboxui.Config{
+	dashboard := kit.OrFatal(inboxui.New(kit.OrFatal(inboxadmin.New(store, s.db, nil))(t), &inboxui.Config{
 		AllowActions: true, ShowBodies: true, AllowCorrections: true, Logger: kit.Discard, User: func(*http.Request) string { return "ada" },
 	}))(t)
 	b := newBrowser(t)

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ackafter/ackafter/internal/driver"
@@ -14,4 +15,14 @@ func AcceptFindings(found []driver.Finding, codes []string) {
 			f.Severity = driver.SeverityInfo
 		}
 	}
+}
+
+// SortFindings sorts findings by severity, worst first, then by code and setting.
+func SortFindings(found []driver.Finding) {
+	rank := func(f driver.Finding) int {
+		return slices.Index([]driver.Severity{driver.SeverityError, driver.SeverityWarning, driver.SeverityInfo}, f.Severity)
+	}
+	slices.SortStableFunc(found, func(a, b driver.Finding) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Code, b.Code), cmp.Compare(a.Setting, b.Setting))
+	})
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-// Actions returns the stored actions that have not expired, newest first, with an element for each part unless
-// f.Fold is set.
+// Actions implements inboxadmin.Admin.Actions.
 func (a *Admin) Actions(ctx context.Context, f ActionFilter) (all []PastAction, err error) {
 	f.Limit = pageLimit(f.Limit)
 	list := a.actionParts

@@ -63,15 +63,7 @@ type ActionFilter struct {
 	Fold bool
 }
 
-// As returns an Admin on the same database that stores each of its changes with the user's name and a note,
-// which may be empty. With an empty user it stores nothing.
-//
-// The Admin that New returns stores its changes under the name of the program and its process. Without a note, that of
-// the request is stored.
-//
-// An Undo, or a change of parked messages or of the outbox, commits together with its record. Other changes are recorded
-// afterwards; if that fails, the error says that the change was made. A role that may not store actions can make no
-// change but an erasure.
+// As implements inboxadmin.Admin.As.
 func (a *Admin) As(user, note string) *Admin {
 	acting := *a
 	acting.user = sqlstore.Text(user)

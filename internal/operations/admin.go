@@ -1,3 +1,5 @@
+// Package operations implements what operators do, for the command, the dashboard and package inboxadmin. That package
+// documents the methods that it exports.
 package operations
 
 import (
@@ -17,14 +19,6 @@ import (
 	"github.com/ackafter/ackafter/pipeline"
 )
 
-// This file inspects and repairs an inbox. It searches keys, reads statistics, retries and
-// discards dead letters and outbox messages, resolves pipeline calls, erases personal data, undoes the
-// handling of keys, pauses and renames consumers, and resets horizons. The ackafter command and package
-// inboxui are built on it.
-//
-// It works with inboxpgx and inboxsql, on PostgreSQL, Citus, MySQL and SQLite, and links no database driver. It
-// does no authorization: its results contain keys, stored results and message bodies.
-
 // Config configures an Admin. A nil *Config selects all defaults. New copies it.
 type Config struct {
 	// Schema is the PostgreSQL schema of the inbox tables. It must be the store's, which is the default.
@@ -40,10 +34,7 @@ type Config struct {
 	ActionRetention time.Duration
 }
 
-// Admin operates on the inbox tables of one database. Its methods may be called concurrently, also
-// while consumers run. Each returns when its context is canceled, so give the context a deadline. Their
-// errors wrap those of the store or the database driver. A method fails if the role lacks a privilege for a part of its
-// work; "ackafter migrate grants" prints those for reading and for changes. An Admin holds nothing that needs closing.
+// Admin implements inboxadmin.Admin, and has the further methods that the command and the dashboard need. The same rules apply.
 type Admin struct {
 	store   driver.Tables
 	pool    sqlstore.DB // the store's
@@ -57,12 +48,7 @@ type Admin struct {
 	resolve func(ctx context.Context, key inbox.Key, step string, o pipeline.Outcome) error
 }
 
-// New returns an Admin for a store of package inboxpgx or inboxsql. db runs the queries that stores
-// do not offer, and must reach the store's database. Pass the *sql.DB of an inboxsql store, or
-// stdlib.OpenDBFromPool(pool) for an inboxpgx store. The caller still owns db.
-//
-// New does not query the database; Check verifies the tables. It returns an error for a
-// nil store or db or an invalid Config.
+// New implements inboxadmin.New.
 func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error) {
 	switch {
 	case primitives.IsNil(store):
@@ -110,6 +96,5 @@ func (a *Admin) databaseNow(ctx context.Context) (now time.Time, err error) {
 	return now.Local(), nil
 }
 
-// Check verifies that the tables exist and have at least migrations.Version. It returns the errors of the
-// store's Check.
+// Check implements inboxadmin.Admin.Check.
 func (a *Admin) Check(ctx context.Context) error { return a.store.Check(ctx) }

@@ -178,14 +178,7 @@ func (r *BulkRequest) skipReason(state driver.ParkedState, reason inbox.Reason) 
 	return ""
 }
 
-// Apply retries or discards parked messages in batches, in id order, with bounded memory. It returns
-// an error that names the field for an invalid request. Selecting no message is no error.
-//
-// A retried dead letter is held: it does not start until the running handler of its lane has returned. After the last batch,
-// Apply waits up to 2.5 s for that.
-//
-// With any other error it also returns the result of the completed batches. The batch that failed, or
-// during which ctx was canceled, may have been applied too.
+// Apply implements inboxadmin.Admin.Apply.
 func (a *Admin) Apply(ctx context.Context, r BulkRequest) (BulkResult, error) {
 	if err := r.normalize(); err != nil {
 		return BulkResult{}, err

@@ -21,23 +21,7 @@ import (
 // ErrNotCorrectable is wrapped by the error of Admin.Correct if the message or the new body rules a correction out.
 var ErrNotCorrectable = errors.New("the message cannot be corrected")
 
-// Correct replaces the body of a dead letter, or of a message that waits for its next attempt, and retries it at once.
-// p is the message as GetParked returned it. The stored action keeps the original body, so Correct fails
-// after As with an empty user.
-//
-// The message keeps its key and its fingerprint, so a redelivery of the original is a duplicate. Other consumers
-// are not affected. The new body must have the same key and tenant, unless the original had no valid key. Correct checks
-// what it can; the consumer checks the rest, and then makes the message a dead letter again. A pipeline keeps the steps and
-// requests that it has recorded.
-//
-// If the original had no valid key, a discarded row stops its redelivery for Parking.DeadRetention. The action is then stored
-// under the new key, unless the key function is Go code. Correct also reads the consumer's other parked messages then, to find copies of it.
-//
-// As after a retry by Apply, the message is held until the running handler of its lane has returned. Meanwhile its
-// NextAttempt is in the future.
-//
-// The error wraps ErrNotCorrectable for another key, a conflict, and a message that has another state, has changed
-// since it was read, or is leased by a process for more than two seconds. Nothing is changed then.
+// Correct implements inboxadmin.Admin.Correct.
 func (a *Admin) Correct(ctx context.Context, p *driver.ParkedRecord, body []byte) error {
 	if err := a.correct(ctx, p, body); err != nil {
 		return fmt.Errorf("inboxadmin: correct message %d: %w", p.ID, err)

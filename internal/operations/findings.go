@@ -51,7 +51,7 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 			err = cmp.Or(accessErr, err)
 		}
 	}
-	inbox.SortFindings(found)
+	health.SortFindings(found)
 	return found, err
 }
 

@@ -13,11 +13,7 @@ func (a *Admin) Horizons(ctx context.Context, consumer string) ([]inbox.Horizon,
 	return a.store.Horizons(ctx, consumer)
 }
 
-// ResetHorizon clears the horizon of a source partition and the positions stored with its keys, so
-// that the consumer no longer rejects its messages as outside the window. Use it only if those
-// messages are new: afterwards, a message whose key was purged runs again.
-//
-// The error wraps inbox.ErrNotFound if the consumer has no horizon for source.
+// ResetHorizon implements inboxadmin.Admin.ResetHorizon.
 func (a *Admin) ResetHorizon(ctx context.Context, consumer, source string) error {
 	const where = " where consumer = $1 and source = $2"
 	if err := a.checkActions(ctx); err != nil {

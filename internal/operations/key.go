@@ -70,8 +70,7 @@ func (r *KeyRecord) HTTPStatus() int {
 	return response.Status
 }
 
-// History looks up a message key. An unknown or purged key has an empty history, and is no error.
-// Its cost is that of Search.
+// History implements inboxadmin.Admin.History.
 func (a *Admin) History(ctx context.Context, f KeyFilter) (h KeyHistory, err error) {
 	if f.MessageKey == "" { // ListParked would match every key.
 		return KeyHistory{}, nil

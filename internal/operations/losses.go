@@ -16,10 +16,7 @@ import (
 // maxLossDetail limits the characters with which an action describes the dismissed reports.
 const maxLossDetail = 1000
 
-// DismissLosses deletes a consumer's reports of lost commits, which Findings lists, and returns them. It delivers no
-// message again. A running consumer drops the reports within about 5 s; a process without a Run, at a later request.
-//
-// The error wraps inbox.ErrNotFound if the consumer has no report and has never run.
+// DismissLosses implements inboxadmin.Admin.DismissLosses.
 func (a *Admin) DismissLosses(ctx context.Context, consumer string) ([]driver.Loss, error) {
 	dismissed, err := a.deleteLosses(ctx, consumer)
 	if err != nil {

@@ -22,8 +22,7 @@ type Notice struct {
 	StartedAt           time.Time
 }
 
-// Notices returns the notices of a consumer, or of all for an empty name, oldest first. limit is their maximum
-// number; zero or negative: 100.
+// Notices implements inboxadmin.Admin.Notices.
 func (a *Admin) Notices(ctx context.Context, consumer string, limit int) ([]Notice, error) {
 	notices, err := a.readNotices(ctx, selectedConsumer+` order by started_at, id limit $2`, consumer, pageLimit(limit))
 	if err != nil {
@@ -44,8 +43,7 @@ func (a *Admin) GetNotice(ctx context.Context, id string) (Notice, error) {
 	return notices[0], nil
 }
 
-// DismissNotice deletes a notice and returns it. The deletion commits together with its record; see As. It returns the
-// errors of GetNotice.
+// DismissNotice implements inboxadmin.Admin.DismissNotice.
 func (a *Admin) DismissNotice(ctx context.Context, id string) (Notice, error) {
 	n, err := a.GetNotice(ctx, id)
 	if err != nil {

@@ -10,8 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-// ListOutbox returns up to limit unpublished messages in id order, without bodies and headers. For the
-// next page, set f.AfterID to the last id.
+// ListOutbox implements inboxadmin.Admin.ListOutbox.
 func (a *Admin) ListOutbox(ctx context.Context, f driver.OutboxFilter, limit int) ([]driver.OutboxRecord, error) {
 	return a.store.ListOutbox(ctx, f, limit)
 }
@@ -54,15 +53,12 @@ func (r *OutboxRequest) Validate() error {
 	return errors.New("inboxadmin: Filter and All: one of them must be set")
 }
 
-// RetryOutbox makes the selected messages that wait for their next attempt due now, in one
-// transaction, and returns their number. It returns the error of r.Validate.
+// RetryOutbox implements inboxadmin.Admin.RetryOutbox.
 func (a *Admin) RetryOutbox(ctx context.Context, r OutboxRequest) (int, error) {
 	return a.changeOutbox(ctx, r, Retry)
 }
 
-// DiscardOutbox deletes the selected messages in one transaction, and returns their number. They are
-// never published, unless a relay has already read them. The messages behind them in their lanes
-// continue. It returns the error of r.Validate.
+// DiscardOutbox implements inboxadmin.Admin.DiscardOutbox.
 func (a *Admin) DiscardOutbox(ctx context.Context, r OutboxRequest) (int, error) {
 	return a.changeOutbox(ctx, r, Discard)
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-// ListParked returns one page of parked messages in id order, without bodies and headers. For the
-// next page, set f.After to the last id. An unknown f.State is an error.
+// ListParked implements inboxadmin.Admin.ListParked.
 func (a *Admin) ListParked(ctx context.Context, f driver.ParkedFilter) ([]driver.ParkedRecord, error) {
 	if err := checkState(f.State); err != nil {
 		return nil, err
@@ -81,8 +80,7 @@ order by g.n desc, g.last_id desc`, func(rows sqlstore.Rows) error {
 	return f, nil
 }
 
-// GetParked returns a parked message with its body and headers. The error wraps inbox.ErrNotFound if
-// there is no such message.
+// GetParked implements inboxadmin.Admin.GetParked.
 func (a *Admin) GetParked(ctx context.Context, id int64) (*driver.ParkedRecord, error) {
 	return a.store.GetParked(ctx, id)
 }

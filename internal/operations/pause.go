@@ -18,15 +18,7 @@ import (
 
 const maxPauseNote = 500
 
-// Pause stores a pause of a consumer, and returns it. The consumer's processes start no handler from at most 5 s
-// later, also after a restart. Running handlers finish. The Idempotency-Key middleware ignores the pause.
-//
-// Callers of Process get inbox.ErrPaused. A client that counts it as a failed delivery can drop the message.
-//
-// The pause ends after length, or with zero at Resume. A negative length is an error. note says who pauses and
-// why, in at most 500 bytes, and may be empty. A second call replaces the end and the note.
-//
-// If the consumer has never run, the error wraps inbox.ErrNotFound and names those that have.
+// Pause implements inboxadmin.Admin.Pause.
 func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration, note string) (p driver.Pause, err error) {
 	if err = cmp.Or(driver.CheckConsumer(consumer), a.checkPause(length, note)); err == nil {
 		err = a.checkActions(ctx)
@@ -43,11 +35,7 @@ func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration
 	return p, a.recordPause(ctx, &p)
 }
 
-// Resume ends the pause that Pause has stored, and the pauses that the consumer's processes have reported for a
-// dependency or the circuit breaker. It reports whether there was any. Its errors are those of Pause.
-//
-// If a breaker was open, the breakers stay closed for a minute, in which failures use attempts. A dependency that
-// still reports inbox.Outage pauses the consumer again.
+// Resume implements inboxadmin.Admin.Resume.
 func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, err error) {
 	if err = cmp.Or(driver.CheckConsumer(consumer), a.checkPause(0, "")); err == nil {
 		err = a.checkActions(ctx)
@@ -72,10 +60,7 @@ func (a *Admin) Resume(ctx context.Context, consumer string) (wasPaused bool, er
 	return wasPaused, err
 }
 
-// PauseOutbox is Pause for an outbox destination. Its messages are still added, and wait in the table.
-//
-// Destinations are not registered, so any valid name can be paused. unknown reports that the outbox has neither a
-// message nor a relay's lease with that name, which may then be misspelled.
+// PauseOutbox implements inboxadmin.Admin.PauseOutbox.
 func (a *Admin) PauseOutbox(ctx context.Context, name string, length time.Duration, note string) (p driver.Pause, unknown bool, err error) {
 	if err = cmp.Or(checkDestination(name), a.checkPause(length, note)); err == nil {
 		err = a.checkActions(ctx)
@@ -92,7 +77,7 @@ func (a *Admin) PauseOutbox(ctx context.Context, name string, length time.Durati
 	return p, unknown, a.recordPause(ctx, &p)
 }
 
-// ResumeOutbox is Resume for an outbox destination. An unknown name is not an error.
+// ResumeOutbox implements inboxadmin.Admin.ResumeOutbox.
 func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, err error) {
 	if err = cmp.Or(checkDestination(name), a.checkPause(0, "")); err == nil {
 		err = a.checkActions(ctx)

@@ -25,11 +25,7 @@ type OpenCall struct {
 	Step driver.Step
 }
 
-// OpenCalls returns the calls that wait for a decision, oldest first: those of dead letters, and then those of
-// stopped runs without a parked message, such as HTTP requests. Only the calls of dead letters with the reason
-// inbox.ReasonNeedsReconciliation have a Step.Request. Finding the others reads the whole table of steps.
-//
-// An empty consumer means all. limit is the maximum number of each kind; zero or negative: 100.
+// OpenCalls implements inboxadmin.Admin.OpenCalls.
 func (a *Admin) OpenCalls(ctx context.Context, consumer string, limit int) ([]OpenCall, error) {
 	limit = pageLimit(limit)
 	calls, err := a.callsOfDeadLetters(ctx, consumer, limit)
@@ -157,9 +153,7 @@ func (e *RunCountError) Error() string {
 // Is reports whether target is inbox.ErrNotFound and no run matched.
 func (e *RunCountError) Is(target error) bool { return e.Runs == 0 && target == inbox.ErrNotFound }
 
-// Resolve records or corrects the outcome of a call, and retries the run's dead letter. It returns a
-// *RunCountError or the errors of pipeline.Resolve. If only the retry fails, the outcome stays
-// recorded: retry the dead letter with Apply.
+// Resolve implements inboxadmin.Admin.Resolve.
 func (a *Admin) Resolve(ctx context.Context, f KeyFilter, step string, o pipeline.Outcome) (Resolved, error) {
 	runs, err := a.find(ctx, f)
 	if err != nil {

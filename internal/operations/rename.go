@@ -31,20 +31,7 @@ type RenameRequest struct {
 	DryRun bool
 }
 
-// RenameConsumer moves a consumer's keys, parked messages, pipeline steps, duplicate counts, crash records,
-// horizon, pause and registration to a new name, and updates the cause of its outbox messages. Stop every process of
-// both names first. Afterwards no release starts under the old name, unless it sets inbox.Config.ReplacesKey.
-//
-// It is one transaction, so an interruption changes nothing. With r.Tenant, the pause, the reports of lost commits and the
-// notices stay behind.
-//
-// If both names have a key, the finished row that expires last stays, and an unfinished run leaves its notices. If both have parked a message, a dead
-// letter takes precedence over a retry, and otherwise the earlier row stays. The horizon becomes the higher of the two.
-// Of two pauses, the one that ends last stays.
-//
-// The error wraps inbox.ErrNotFound if From has nothing to move, and inbox.ErrInFlight if a process is running.
-// It is also an error if r.Merge or r.Stopped is needed, if the key definitions differ, or if both names have an
-// unfinished run of one key.
+// RenameConsumer implements inboxadmin.Admin.RenameConsumer.
 func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repaired, err error) {
 	err = errors.Join(driver.CheckConsumer(r.From), driver.CheckConsumer(r.To), driver.CheckTenant(r.Tenant))
 	switch {

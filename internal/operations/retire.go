@@ -9,12 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
-// RetireConsumer takes a name that is no longer used off the overview and out of the findings. It deletes only the
-// name's heartbeats: keys, dead letters, horizons and reports of lost commits stay. The name returns when a process
-// starts under it, or when one of its parked messages is due. changed is false if it was already retired.
-//
-// The error wraps inbox.ErrNotFound if the consumer has never run, and inbox.ErrInFlight if it has a live instance,
-// or parked messages that are not dead. Callers of Process have no heartbeat, so they do not prevent it.
+// RetireConsumer implements inboxadmin.Admin.RetireConsumer.
 func (a *Admin) RetireConsumer(ctx context.Context, name string) (changed bool, err error) {
 	if changed, err = a.retire(ctx, name); err != nil {
 		return false, fmt.Errorf("inboxadmin: retire consumer %q: %w", name, err)

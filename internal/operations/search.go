@@ -74,14 +74,7 @@ type FoundKey struct {
 	Pending, Dead, Discarded int
 }
 
-// Search finds keys and parked messages by the beginning of their key. An unknown r.Match is an error.
-//
-// No index begins with the key, because it would slow down every claim. So Search looks into the
-// primary key once for each tenant and consumer, and its time depends on their number and not on that
-// of the keys. Set r.Tenant to avoid that. MatchEvent also looks once for each endpoint.
-//
-// On Citus, Search reads all keys of r.Tenant, or of all tenants if that is empty. With both r.Tenant and
-// r.Consumer, it reads only those that match.
+// Search implements inboxadmin.Admin.Search.
 func (a *Admin) Search(ctx context.Context, r SearchRequest) (SearchResult, error) {
 	if !slices.Contains([]Match{MatchBest, MatchParts, MatchPrefix, MatchEvent, MatchNear}, r.Match) {
 		return SearchResult{}, fmt.Errorf("inboxadmin: Match = %q: must be empty, parts, prefix, event or near", r.Match)

@@ -97,8 +97,7 @@ type ConsumerStats struct {
 	Undone int64
 }
 
-// Stats returns the statistics of one consumer, or of all for an empty name. The error wraps
-// inbox.ErrNotFound if the database has no row of the named consumer.
+// Stats implements inboxadmin.Admin.Stats.
 func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 	r := &statsReader{admin: a, only: consumer}
 	stats, err := r.read(ctx, []statsPart{

@@ -31,16 +31,7 @@ type UndoRequest struct {
 	DryRun bool
 }
 
-// Undo makes handled messages new again, so that a replay runs them. First deploy a handler that takes back its
-// earlier write, as in docs/replay.md, or revert the writes yourself. Consumers may run meanwhile.
-//
-// It deletes the keys with their results, pipeline steps, duplicate counts, crash marks and unpublished outbox
-// messages, and the rows of discarded messages other than conflicts. Parked messages and dead letters stay,
-// because the broker no longer has them. So does the horizon: a replay makes a message behind it a dead letter.
-//
-// Undo changes all keys and stores its action in one transaction. The error wraps inbox.ErrNotFound if a key was neither
-// handled nor discarded. It wraps inbox.ErrInFlight if a key's pipeline or request is unfinished, unless its
-// message was discarded.
+// Undo implements inboxadmin.Admin.Undo.
 func (a *Admin) Undo(ctx context.Context, r UndoRequest) (Repaired, error) {
 	if err := r.validate(); err != nil {
 		return Repaired{}, fmt.Errorf("inboxadmin: undo: %w", err)

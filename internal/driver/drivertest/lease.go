@@ -83,7 +83,7 @@ func (s *storeSuite[Tx]) finish(l driver.LeasedClaim) {
 // wantLeasedError checks that err is a LeasedError with about the time left.
 func (s *storeSuite[Tx]) wantLeasedError(what string, err error, left time.Duration) {
 	s.Helper()
-	var leased *inbox.LeasedError
+	var leased *driver.LeasedError
 	if !errors.Is(err, inbox.ErrInFlight) || !errors.As(err, &leased) {
 		s.Errorf("%s of a leased key: %v, want a *LeasedError", what, err)
 		return

@@ -223,7 +223,7 @@ func check[Tx any](s *storeSuite[Tx]) {
 	}
 	s.outside("update inbox_schema set version = 99")
 	err := s.Store.Check(s.ctx)
-	var v *inbox.SchemaVersionError
+	var v *driver.SchemaVersionError
 	if !errors.Is(err, inbox.ErrSchemaVersion) || !errors.As(err, &v) || v.Have != 99 || v.Need == 0 {
 		s.Errorf("Check of version 99: %v", err)
 	}

@@ -33,7 +33,7 @@ type StoreHarness[Tx any] struct {
 	AbortsOnError bool
 
 	// NamesStatement says that an error that wraps inbox.ErrSwallowed also
-	// wraps an *inbox.StatementError with the text of the failed statement.
+	// wraps an *driver.StatementError with the text of the failed statement.
 	NamesStatement bool
 
 	// DeadTx says that the Tx of a run rejects all calls after the run.

@@ -32,7 +32,7 @@ func VersionQuery(table string) string {
 	return "select version, (select applied from " + table + ") from (select version, version as applied from " + table + ") fallback"
 }
 
-// Require returns an *inbox.SchemaVersionError if a migration of this release has not run,
+// Require returns an *driver.SchemaVersionError if a migration of this release has not run,
 // or if a breaking migration of a newer release has.
 func (s TableVersion) Require() error {
 	switch {

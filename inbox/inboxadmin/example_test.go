@@ -1,4 +1,4 @@
-package operations_test
+package inboxadmin_test
 
 import (
 	"context"
@@ -13,9 +13,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -39,23 +38,23 @@ func Example() {
 	_, err = consumer.Park(ctx, &broker.Message{Body: []byte(`{"order":"4711"}`)}, inbox.Permanent(errors.New("the currency is missing")))
 	must(err)
 
-	// With inboxpgx: New(store, stdlib.OpenDBFromPool(pool), nil).
-	admin, err := operations.New(store, db, nil)
+	// With inboxpgx: inboxadmin.New(store, stdlib.OpenDBFromPool(pool), nil).
+	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 
-	found, err := admin.Search(ctx, operations.SearchRequest{Text: "47"})
+	found, err := admin.Search(ctx, inboxadmin.SearchRequest{Text: "47"})
 	must(err)
 	fmt.Println("found:", found.Keys[0].MessageKey)
 
-	history, err := admin.History(ctx, operations.KeyFilter{MessageKey: "4711"})
+	history, err := admin.History(ctx, inboxadmin.KeyFilter{MessageKey: "4711"})
 	must(err)
 	dead := history.Parked[0]
 	fmt.Printf("%s: %s, %s\n", dead.Consumer, dead.State, dead.Error)
 
 	// Retry every dead letter that failed in the same way.
-	result, err := admin.Apply(ctx, operations.BulkRequest{
-		Action: operations.Retry,
-		Filter: driver.ParkedFilter{State: driver.ParkedDead, Failure: dead.Failure},
+	result, err := admin.Apply(ctx, inboxadmin.BulkRequest{
+		Action: inboxadmin.Retry,
+		Filter: inboxadmin.ParkedFilter{State: inboxadmin.ParkedDead, Failure: dead.Failure},
 	})
 	must(err)
 	fmt.Println("retried:", result.Count)

@@ -1,4 +1,4 @@
-package operations_test
+package inboxadmin_test
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -35,7 +35,7 @@ func ExampleAdmin_DismissLosses() {
 	_, err = consumer.Process(ctx, &broker.Message{Body: []byte(`{"order":"4711"}`)})
 	must(err)
 
-	admin, err := operations.New(store, db, nil)
+	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 	dismissed, err := admin.As("jo", "the sender has repeated them").DismissLosses(ctx, "billing")
 	must(err)

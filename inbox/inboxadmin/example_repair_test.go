@@ -1,4 +1,4 @@
-package operations_test
+package inboxadmin_test
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -27,7 +27,7 @@ func Example_repair() {
 	store, err := inboxsql.New(db)
 	must(err)
 	must(store.Migrate(ctx))
-	admin, err := operations.New(store, db, nil)
+	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 
 	// deliver gives order 77 of two tenants to a consumer.
@@ -46,13 +46,13 @@ func Example_repair() {
 	}
 	deliver("billing")
 
-	undone, err := admin.Undo(ctx, operations.UndoRequest{Consumer: "billing", Tenant: "acme", MessageKeys: []string{"77"}})
+	undone, err := admin.Undo(ctx, inboxadmin.UndoRequest{Consumer: "billing", Tenant: "acme", MessageKeys: []string{"77"}})
 	must(err)
 	fmt.Println("undone:", undone.Keys)
 	deliver("billing")
 
 	// Process records no stop, so the caller must confirm it.
-	moved, err := admin.RenameConsumer(ctx, operations.RenameRequest{From: "billing", To: "charges", Stopped: true})
+	moved, err := admin.RenameConsumer(ctx, inboxadmin.RenameRequest{From: "billing", To: "charges", Stopped: true})
 	must(err)
 	fmt.Println("moved:", moved.Keys)
 	deliver("charges")

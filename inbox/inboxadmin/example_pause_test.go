@@ -1,4 +1,4 @@
-package operations_test
+package inboxadmin_test
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -36,7 +36,7 @@ func ExampleAdmin_Pause() {
 	_, err = consumer.Process(ctx, &broker.Message{Body: []byte(`{"order":"4711"}`)})
 	must(err)
 
-	admin, err := operations.New(store, db, nil)
+	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 	_, err = admin.Pause(ctx, "billing", time.Hour, "jo: the bank is down for maintenance")
 	must(err)

@@ -1,4 +1,4 @@
-package operations_test
+package inboxadmin_test
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -35,13 +35,13 @@ func ExampleAdmin_Correct() {
 	_, err = consumer.Park(ctx, &broker.Message{Body: []byte(`{"order":"4711","currency":"EURO"}`)}, inbox.Permanent(errors.New("no such currency")))
 	must(err)
 
-	admin, err := operations.New(store, db, nil)
+	admin, err := inboxadmin.New(store, db, nil)
 	must(err)
 	dead, err := admin.GetParked(ctx, 1)
 	must(err)
 	must(admin.As("jo", "typo").Correct(ctx, dead, []byte(`{"order":"4711","currency":"EUR"}`)))
 
-	actions, err := admin.Actions(ctx, operations.ActionFilter{Key: dead.Key})
+	actions, err := admin.Actions(ctx, inboxadmin.ActionFilter{Key: dead.Key})
 	must(err)
 	for _, a := range actions {
 		fmt.Printf("%s by %s after %q: %s\n", a.Action, a.User, a.Error, a.Original)
