@@ -92,7 +92,7 @@ func (r *keyRig) reset(t *testing.T) {
 }
 
 func releasesOf[Tx any](r *keyRig, s *service[Tx]) func(keyfunc.Func, inbox.Config) release {
-	box, err := outbox.New(s.store.(inbox.Store[Tx]), nil)
+	box, err := outbox.New(s.store, nil)
 	must(r.T, err)
 	one := func(ctx context.Context, tx Tx, m *inbox.Message) error {
 		n := numberOf(&m.Message)
