@@ -309,6 +309,18 @@ func TestAppListsThePrivilegesOfAllParts(t *testing.T) {
 	}
 }
 
+// The manual tells a service that mounts the dashboard to add the grants of --read-only to its own.
+func TestDashboardOnTheRoleOfAService(t *testing.T) {
+	t.Parallel()
+	withEachRole(t, func(t *testing.T, r *roleRig) {
+		orders(t, r.owner)
+		r.grant("--outbox")
+		r.overview().expect(t, http.StatusForbidden)
+		r.grant("--read-only")
+		r.overview().expect(t, http.StatusOK)
+	})
+}
+
 func TestReadOnlyRole(t *testing.T) {
 	t.Parallel()
 	withEachRole(t, func(t *testing.T, r *roleRig) {
