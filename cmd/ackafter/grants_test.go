@@ -454,3 +454,14 @@ func TestGrantsCommand(t *testing.T) {
 	term.run("migrate", "grants", "app", "--dialect", "mysql", "--read-only", "--operator").expect(t, exitUsage, "--read-only cannot")
 	term.run("migrate", "grants", "", "--dialect", "mysql").expect(t, exitUsage)
 }
+
+// A service calls Migrate before it starts a part.
+func TestMigrateNamesTheGrants(t *testing.T) {
+	t.Parallel()
+	withEachRole(t, func(t *testing.T, r *roleRig) {
+		store := r.sqlStore()
+		r.repair(store.Migrate(t.Context()))
+		noError(t, store.Migrate(t.Context()))
+		noError(t, store.CheckAccess(t.Context(), tables.Service))
+	})
+}

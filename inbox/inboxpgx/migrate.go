@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/ackafter/ackafter/internal/schema/migrate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
@@ -17,13 +18,14 @@ import (
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
 // if a newer release has made the tables unusable for this one, or if they are too old and the role may not change them.
+// It wraps inbox.ErrPrivilege, with the grants to run, if the role may not read their version.
 func (s *Store) Migrate(ctx context.Context) error {
 	connect := func(ctx context.Context) (migrate.Conn, error) {
 		conn, err := s.pool.Acquire(ctx)
 		return migrateConn{conn}, err
 	}
 	if err := (migrate.Database{Connect: connect, Dialect: migrate.Postgres{Schema: s.schema}}).Ensure(ctx); err != nil {
-		return fmt.Errorf("inboxpgx: migrate: %w", err)
+		return fmt.Errorf("inboxpgx: migrate: %w", sqlstore.ExplainMigration(ctx, s.shared, err))
 	}
 	return nil
 }

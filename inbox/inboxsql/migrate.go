@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ackafter/ackafter/internal/schema/migrate"
+	"github.com/ackafter/ackafter/internal/sqlstore"
 )
 
 // Migrate creates the inbox tables, or brings them to the version of this release, as "ackafter
@@ -15,9 +16,10 @@ import (
 //
 // ctx bounds it; without a deadline the limit is ten minutes. The error wraps inbox.ErrSchemaVersion
 // if a newer release has made the tables unusable for this one, or if they are too old and the role may not change them.
+// It wraps inbox.ErrPrivilege, with the grants to run, if the role may not read their version.
 func (s *Store) Migrate(ctx context.Context) error {
 	if err := (migrate.Database{Connect: migrate.FromDB(s.db), Dialect: s.dialect.Migrations()}).Ensure(ctx); err != nil {
-		return fmt.Errorf("inboxsql: migrate: %w", err)
+		return fmt.Errorf("inboxsql: migrate: %w", sqlstore.ExplainMigration(ctx, s.shared, err))
 	}
 	return nil
 }

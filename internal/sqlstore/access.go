@@ -23,6 +23,18 @@ func (s *Store) CheckAccess(ctx context.Context, uses tables.Use) error {
 	return err
 }
 
+// ExplainMigration returns a failed migration's error, or the grants of a service if the role may not even read the
+// tables' version. A service calls Migrate before any of its parts can name them.
+func ExplainMigration(ctx context.Context, s *Store, err error) error {
+	if errors.Is(err, driver.ErrSchemaVersion) || !sqlstate.IsDenied(err) && !sqlstate.Is(err, sqlstate.UndefinedSchema) {
+		return err
+	}
+	if denied, ok := errors.AsType[*driver.PrivilegeError](s.CheckAccess(ctx, tables.Service)); ok {
+		return denied
+	}
+	return err
+}
+
 func (s *Store) checkAccess(ctx context.Context, uses tables.Use) error {
 	d := s.db.Dialect()
 	versionErr := CheckVersion(ctx, s.db.Read)
