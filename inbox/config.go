@@ -389,8 +389,7 @@ type Parking struct {
 	// nor for "conflict" with Config.PreviousKey.
 	//
 	// Without it, pending copies wait for a process that has CopyDead set. The caller closes the publisher after
-	// Run returns. A nil pointer is an error. So is a store that is not a driver.Copier; both stores of this
-	// module are.
+	// Run returns. A nil pointer is an error.
 	CopyDead broker.Publisher
 }
 

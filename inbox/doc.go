@@ -50,6 +50,4 @@
 //   - The window is the time for which the inbox keeps a key. See Config.Retention.
 //   - The [Horizon] is the highest position and event time of the keys that were
 //     deleted after their window.
-//
-// To write a store, implement the interfaces of package driver and run drivertest.RunStore.
 package inbox

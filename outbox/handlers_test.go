@@ -28,7 +28,7 @@ import (
 const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 
 type handlerStore[Tx any] interface {
-	fullStore[Tx]
+	inbox.Store[Tx]
 	inbox.Store[Tx]
 }
 

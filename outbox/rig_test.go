@@ -60,12 +60,7 @@ type transaction struct {
 	commit, rollback func() error
 }
 
-type fullStore[Tx any] interface {
-	inbox.Store[Tx]
-	driver.OutboxAdmin
-}
-
-func newRig[Tx any](t *testing.T, store fullStore[Tx], db *sql.DB, begin func() (tx Tx, commit, rollback func() error)) *rig {
+func newRig[Tx any](t *testing.T, store inbox.Store[Tx], db *sql.DB, begin func() (tx Tx, commit, rollback func() error)) *rig {
 	t.Cleanup(func() { _ = db.Close() })
 	return &rig{t: t, store: store, db: db, newBox: func(cfg *outbox.Config) *box {
 		c := outbox.Config{}

@@ -85,7 +85,7 @@ var storedDeadLetters = []storedDeadLetter{
 	{5, "refunds", storedPayment{"E", 8}, true, []inbox.Reason{inbox.ReasonOutsideWindow}},
 }
 
-func checkStoredConflicts[Tx any](term *terminal, store fullStore[Tx], charge func(context.Context, Tx, *inbox.Message) error) {
+func checkStoredConflicts[Tx any](term *terminal, store inbox.Store[Tx], charge func(context.Context, Tx, *inbox.Message) error) {
 	t := term.t
 	newConsumer := func(name string, key keyfunc.Func, cfg inbox.Config) *inbox.Consumer[Tx] {
 		// With this window every conflict seems to have arrived on time, so only the header tells them apart.

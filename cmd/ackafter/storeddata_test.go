@@ -65,20 +65,14 @@ func loadFixture(t *testing.T, dialect, name string) *terminal {
 	return term
 }
 
-type fullStore[Tx any] interface {
-	inbox.Store[Tx]
-	driver.Inspector
-	driver.ReplayRecorder
-}
-
 // storedData checks one loaded database through one store.
 type storedData[Tx any] struct {
 	*terminal
-	store fullStore[Tx]
+	store inbox.Store[Tx]
 	ran   chan *broker.Message // the messages that reached a handler
 }
 
-func checkStoredData[Tx any](term *terminal, store fullStore[Tx]) {
+func checkStoredData[Tx any](term *terminal, store inbox.Store[Tx]) {
 	d := &storedData[Tx]{terminal: term, store: store, ran: make(chan *broker.Message, 100)}
 	billing := d.consumer("billing", keyfunc.JSON("orderId", "eventType"), &inbox.Config{Retention: -1})
 	d.handledKeys(billing)

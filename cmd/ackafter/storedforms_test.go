@@ -53,7 +53,7 @@ func loadForms(t *testing.T, dialect string) *terminal {
 	return term
 }
 
-func checkStoredForms[Tx any](term *terminal, store fullStore[Tx], replayID string) {
+func checkStoredForms[Tx any](term *terminal, store inbox.Store[Tx], replayID string) {
 	d := &storedData[Tx]{terminal: term, store: store, ran: make(chan *broker.Message, 100)}
 	admin, err := operations.New(store, term.fixtureDB(), nil)
 	noError(term.t, err)

@@ -49,7 +49,7 @@ func TestStoredRequestsAndWebhooks(t *testing.T) {
 	}
 }
 
-func checkStoredHTTP[Tx any](term *terminal, store fullStore[Tx]) {
+func checkStoredHTTP[Tx any](term *terminal, store inbox.Store[Tx]) {
 	checkStoredQuery(term.t, store)
 	checkStoredSteps(term.t, store)
 	checkStoredWebhooks(term, store)
@@ -64,7 +64,7 @@ func postJSON(t *testing.T, h http.Handler, target, body, header, value string) 
 	return w
 }
 
-func checkStoredQuery[Tx any](t *testing.T, store fullStore[Tx]) {
+func checkStoredQuery[Tx any](t *testing.T, store inbox.Store[Tx]) {
 	const written, body = "?to=Zo%c3%ab%20B&tag=y&currency=EUR&tag=x", `{"amount":100}`
 	keys, err := idempotency.New(store, "payments", &idempotency.Config{Retention: -1, Logger: testenv.Logger(t)})
 	noError(t, err)
@@ -87,7 +87,7 @@ func checkStoredQuery[Tx any](t *testing.T, store fullStore[Tx]) {
 	}
 }
 
-func checkStoredSteps[Tx any](t *testing.T, store fullStore[Tx]) {
+func checkStoredSteps[Tx any](t *testing.T, store inbox.Store[Tx]) {
 	keys, err := idempotency.New(store, "checkout", &idempotency.Config{Mode: idempotency.Leased, Retention: -1, Logger: testenv.Logger(t)})
 	noError(t, err)
 	var charges []pipeline.Step
@@ -120,7 +120,7 @@ func checkStoredSteps[Tx any](t *testing.T, store fullStore[Tx]) {
 	}
 }
 
-func checkStoredWebhooks[Tx any](term *terminal, store fullStore[Tx]) {
+func checkStoredWebhooks[Tx any](term *terminal, store inbox.Store[Tx]) {
 	const (
 		secret  = "whsec_fixture"
 		handled = `{"id":"evt_1","created":1714979289,"pending_webhooks":2,"amount":100}`

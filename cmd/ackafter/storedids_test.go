@@ -55,14 +55,9 @@ func outboxIDs(t *testing.T, store driver.OutboxAdmin) (ids []string) {
 	return ids
 }
 
-type handlerStore[Tx any] interface {
-	inbox.Store[Tx]
-	inbox.Store[Tx]
-}
-
 // handleStoredCauses handles a message of each kind from which ids are derived. It wrote the fixtures, so its
 // messages must not change.
-func handleStoredCauses[Tx any](t *testing.T, store handlerStore[Tx]) {
+func handleStoredCauses[Tx any](t *testing.T, store inbox.Store[Tx]) {
 	log := testenv.Logger(t)
 	box, err := outbox.New[Tx](store, &outbox.Config{Logger: log})
 	noError(t, err)

@@ -51,12 +51,7 @@ func TestStoredDataVersion8(t *testing.T) {
 	}
 }
 
-type outboxStore[Tx any] interface {
-	inbox.Store[Tx]
-	driver.OutboxAdmin
-}
-
-func checkStoredOutbox[Tx any](term *terminal, store outboxStore[Tx], transact func(func(Tx) error) error) {
+func checkStoredOutbox[Tx any](term *terminal, store inbox.Store[Tx], transact func(func(Tx) error) error) {
 	t := term.t
 	box, err := outbox.New[Tx](store, &outbox.Config{Logger: testenv.Logger(t)})
 	noError(t, err)

@@ -4,6 +4,4 @@
 // done once. [Conflict] and [RolledBack] check the other outcomes. [Chaos] injects seeded crashes,
 // lost responses, reordering and poison messages, and compares the end state with that of a run
 // without faults. docs/testing.md shows how to use them.
-//
-// To test a store, use package drivertest.
 package inboxtest

@@ -62,12 +62,7 @@ func TestOutputFormats(t *testing.T) {
 	}
 }
 
-type advisingOutboxStore[Tx any] interface {
-	inbox.Store[Tx]
-	driver.Advisor
-}
-
-func wantFormatHandled[Tx any](t *testing.T, store advisingOutboxStore[Tx], tx Tx, commit func() error, setting string, works bool) {
+func wantFormatHandled[Tx any](t *testing.T, store inbox.Store[Tx], tx Tx, commit func() error, setting string, works bool) {
 	t.Helper()
 	var log kit.LogBuffer
 	box := kit.OrFatal(outbox.New[Tx](store, &outbox.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))(t)

@@ -116,13 +116,8 @@ func (s *secretStore) rotate(revocation string, finishMessage func(n int)) {
 	finishMessage(2)
 }
 
-type storeWithOutbox[Tx any] interface {
-	driver.Store[Tx]
-	inbox.Store[Tx]
-}
-
 // startPart returns a function that gives the part its nth message, and waits for the result.
-func startPart[Tx any](s *secretStore, store storeWithOutbox[Tx], part string) func(n int) {
+func startPart[Tx any](s *secretStore, store inbox.Store[Tx], part string) func(n int) {
 	t := s.t
 	ctx := t.Context()
 	queue := memory.New("orders", nil)

@@ -33,7 +33,6 @@ var healthy = link{alive: context.Background(), breaks: func() bool { return fal
 
 type store[Tx any] interface {
 	inbox.Store[Tx]
-	inbox.Store[Tx]
 	Migrate(context.Context) error
 }
 
