@@ -49,7 +49,7 @@ select 't' || (n % 2), 'billing', n, 'dead', 'permanent error', 'no card', `+pas
 		equal(t, "of a key", r.pagedActions(t, operations.ActionFilter{Key: key("", "", "7")}), []string{"retry 1"})
 
 		all, err := r.Actions(t.Context(), operations.ActionFilter{Fold: true})
-		if err != nil || len(all) != 4 || all[0].Key != key("billing", "", "") || !strings.HasPrefix(all[0].User, "program inboxadmin.test") {
+		if err != nil || len(all) != 4 || all[0].Key != key("billing", "", "") || !strings.HasPrefix(all[0].User, "program operations.test") {
 			t.Fatalf("%+v, %v", all, err)
 		}
 		parts, err := r.Actions(t.Context(), operations.ActionFilter{PartsOf: all[0].ID, Limit: 2 * n})

@@ -10,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
-
 	_ "modernc.org/sqlite"
 
 	"github.com/ackafter/ackafter/inbox"
