@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// copyRules are the rules of driver.Copier, see StoreHarness.Copying.
+// copyRules are the rules of driver.Copier.
 func copyRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "dead letter parked with Copy needs a copy", run: copyWanted[Tx]},

@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// crashCounterRules are the rules of driver.CrashCounter, see StoreHarness.Marking.
+// crashCounterRules are the rules of driver.CrashCounter.
 func crashCounterRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "heartbeats", run: beats[Tx]},

@@ -18,7 +18,7 @@ func TryRule[Tx any](tb testing.TB, h *StoreHarness[Tx], name string, timeout ti
 	return false
 }
 
-// CopyRules returns the names of the rules for stores with StoreHarness.Copying.
+// CopyRules returns the names of the rules about copies of dead letters.
 func CopyRules[Tx any]() []string {
 	var names []string
 	for _, r := range copyRules[Tx]() {
@@ -27,7 +27,7 @@ func CopyRules[Tx any]() []string {
 	return names
 }
 
-// ParkingRules returns the names of the rules for stores with StoreHarness.Parking.
+// ParkingRules returns the names of the rules about parked messages.
 func ParkingRules[Tx any]() []string {
 	var names []string
 	for _, rules := range [][]storeRule[Tx]{retryRules[Tx](), leasedRowRules[Tx](), laneRules[Tx](), turnRules[Tx](), retryRaceRules[Tx](), parkedAdminRules[Tx]()} {
@@ -38,7 +38,7 @@ func ParkingRules[Tx any]() []string {
 	return names
 }
 
-// PurgeRules returns the names of the rules for stores with StoreHarness.Purging.
+// PurgeRules returns the names of the rules about the purge.
 func PurgeRules[Tx any]() []string {
 	var names []string
 	for _, r := range append(purgeRules[Tx](), horizonRules[Tx]()...) {
@@ -47,7 +47,7 @@ func PurgeRules[Tx any]() []string {
 	return names
 }
 
-// ReplayRules returns the names of the rules for stores with StoreHarness.Recording.
+// ReplayRules returns the names of the rules about the counts of duplicates.
 func ReplayRules[Tx any]() []string {
 	var names []string
 	for _, r := range replayRules[Tx]() {
@@ -56,7 +56,7 @@ func ReplayRules[Tx any]() []string {
 	return names
 }
 
-// LeaseRules returns the names of the rules for stores with StoreHarness.Leasing.
+// LeaseRules returns the names of the rules about leased keys.
 func LeaseRules[Tx any]() []string {
 	var names []string
 	for _, r := range append(leaseRules[Tx](), stepRules[Tx]()...) {

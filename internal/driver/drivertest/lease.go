@@ -9,7 +9,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// leaseRules are the rules of driver.Leaser, see StoreHarness.Leasing.
+// leaseRules are the rules of driver.Leaser.
 func leaseRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "lease a claim", levels: true, run: leaseClaim[Tx]},

@@ -10,7 +10,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// peekRules are the rules of driver.Peeker, see StoreHarness.Peeking.
+// peekRules are the rules of driver.Peeker.
 func peekRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "peek tells what a claim would", levels: true, run: peekPredicts[Tx]},

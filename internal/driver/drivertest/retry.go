@@ -11,7 +11,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
-// retryRules are the rules of driver.Parker, see StoreHarness.Parking.
+// retryRules are the rules of driver.Parker.
 func retryRules[Tx any]() []storeRule[Tx] {
 	return []storeRule[Tx]{
 		{name: "parked messages come when they are due", run: dueRows[Tx]},
