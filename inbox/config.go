@@ -23,15 +23,18 @@ type Config struct {
 	//
 	// Default: 4, or the pool size minus one if that is less, but at least 1.
 	//
-	// All consumers, webhooks, middlewares and pipelines of a process share a pool, and together leave one
-	// connection for a handler's own queries on it. If the pool also serves requests, consumers leave one more for
-	// the requests. A value that you set overrides both reserves, and does so for Process too: at the pool's size,
-	// a handler that needs a second connection can block until its timeout. Workers does not limit the number of
-	// concurrent calls of Process.
+	// All consumers, webhooks, middlewares and pipelines of a process share a pool. By default they leave one
+	// connection free for a handler's own queries on the pool. If the pool also serves requests, consumers leave one
+	// more for the requests. So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also
+	// serve requests. A busy part also leaves a connection to each idle part, up to a quarter of the pool. Your own
+	// queries and transactions are not counted.
 	//
-	// So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve requests.
-	// Your own queries and transactions are not counted. A handler's call of Process takes the last connection. If
-	// the server rejects further connections, the consumer works with those that it has.
+	// If you set Workers, Run and Process may use that many connections, even if none is then left free. If Workers
+	// equals the pool's size, a handler that needs a second connection can block until its timeout.
+	//
+	// Workers does not limit the number of concurrent calls of Process. A handler that calls Process must pass its
+	// own context. That call takes the free connection, so the inner handler must use only its transaction. If the
+	// server rejects further connections, the consumer works with those that it has.
 	//
 	// A value that is negative, above the pool size or above 1000 is an error.
 	Workers int
@@ -66,6 +69,9 @@ type Config struct {
 	// neither does Skip. Each process has its own breaker. One failure is enough to trip it while that of another
 	// process is open. The failures may be the messages' own, so the first probes follow each other quickly. An
 	// operator's resume closes the breaker for a minute.
+	//
+	// Probes slow down in a long outage, and a webhook's stored events then wait behind them until an operator resumes
+	// the consumer.
 	CircuitBreaker bool
 
 	// BatchSize is the maximum number of messages in one transaction.
@@ -174,6 +180,15 @@ type Config struct {
 	// A parked message is checked again only if a duplicate of it may have run, as with ReasonInvalidKey and some
 	// conflicts. If it is behind the horizon, a retry only changes its reason to ReasonOutsideWindow, also under
 	// OutsideWindowSkip, and a second retry runs it. OutsideWindowProcess runs it at once.
+	// Its handler may then see the header ackafter-behind-horizon or ackafter-may-have-run.
+	//
+	// A new message can be taken for an old one in these cases:
+	//
+	//   - It is older than purged messages, because it stayed unacked for longer than the window or its producer's clock
+	//     is behind.
+	//   - It is old, and is the first message of a partition that the consumer starts to read late.
+	//   - Its source was re-created, and the message has no time, or has a broker's timestamp from more than half a
+	//     window before the last purge.
 	OnOutsideWindow OutsideWindowPolicy
 
 	// OnLostCommits sets what happens if the database loses commits whose messages were acked.
@@ -225,12 +240,17 @@ type Config struct {
 	// placeholder, such as the zero time, the Unix epoch or 9999-12-31, counts as no time.
 	//
 	// A broker's timestamp changes when an event is published again.
+	// Such a duplicate of a purged key runs again if it arrives from another source, or above every purged position. So
+	// does one that another tool than "ackafter replay" has copied to a known partition whose own horizon is older.
+	// Duplicates of purged keys also run again if you change EventTime to a field with later times.
 	EventTime func(m *broker.Message) (time.Time, error)
 
 	// Retention is the window: how long the inbox keeps a key after its message was handled. Within the window a
 	// duplicate is a duplicate.
 	//
 	// Run keeps a key for longer while its duplicate may wait at the broker: during a stop, a pause or a backlog.
+	// It cannot do so for a source that no process reads while the consumer keeps reading another one. If a source
+	// reports no lag, Run keeps no keys for a backlog of more than a window of work, or for a stall without an error.
 	//
 	// Default: 7 days (DefaultRetention); 24 hours is usual for payments.
 	//
@@ -269,6 +289,27 @@ type Config struct {
 	//
 	// Keep it until the keys of the old release are purged, and then set ReplacesKey instead; see
 	// docs/changing-the-key.md. Its definition must differ from that of the key function. Pipelines reject it.
+	//
+	// Either release runs the other's parked messages in their order. Both return stored results, but the old release
+	// gets none for a message that the new one had parked. "ackafter replay plan" uses both keys if the newest instance
+	// reports them, and otherwise the old key. Stop the old release before "ackafter forget --undo", and pass the key of
+	// the release that has handled the message. If a corrected message becomes a dead letter again, publish the
+	// corrected body and discard the dead letter.
+	//
+	// These limits apply while the old release runs, or after a rollback:
+	//
+	//   - If two events have the same previous key and fingerprint, and the old release handles one, both releases treat
+	//     the other as a duplicate.
+	//   - If two deliveries of one event have different previous keys, the event runs twice, unless the new release gets
+	//     both.
+	//   - If the new release has made a message a dead letter, the old release reports a repaired copy as a duplicate or
+	//     a conflict, and ConflictSkip drops it. So look for a dead letter of the same event before you discard a
+	//     conflict.
+	//   - A parked message whose new key exceeds 512 bytes has no row under its previous key, and carries the header
+	//     ackafter-no-marker. Stop the old release before you discard or erase it, or its duplicate can run. It becomes
+	//     a dead letter if the old release takes it, or if it stays parked for longer than the window.
+	//   - Events with the same previous key share one row under that key, which expires with the first event. After
+	//     that, the old release would run the later events again.
 	PreviousKey keyfunc.Func
 
 	// ReplacesKey completes a change of the key function.

@@ -16,6 +16,17 @@ import (
 // takeBack may be nil if handler overwrites its earlier write. It does not run for a message that was skipped, and a Skip from it
 // counts as nil. Its outbox messages get ids of their own. In a pipeline it may use only pipeline.Tx, and commits before the new run begins.
 //
+// A repair has these limits:
+//
+//   - A key that was handled under an earlier key function can be repaired only while Config.PreviousKey is set.
+//   - A plan fixes the lanes of its messages, so plan again if the topic gets more partitions before the run.
+//   - A pipeline does not remember that a key was repaired, so a later period that includes the repair selects the
+//     key again.
+//   - If a sender's second repair restores a message's first body, the receiver sees a duplicate. Repair the receiver
+//     between the two.
+//   - The purge spares the keys of a plan. But in a large inbox, a plan can miss keys if Config.Retention was shorter
+//     in the period than both before and after it.
+//
 // The name has 1 to 100 letters, digits, dots, hyphens or underscores. TakeBack returns nil for any other, and for a nil
 // handler, which makes New fail. It may be called concurrently.
 func TakeBack[Tx any](name string, takeBack, handler Handler[Tx]) Handler[Tx] {

@@ -58,6 +58,34 @@
 // reported, but not read again. It should also embed the source. Otherwise a process that
 // has never reached its database keeps its partitions.
 //
+// # A second database in the group
+//
+// This section holds for package kafkafranz too. What happens depends on the database with which a consumer starts:
+//
+//   - With a new database, while another reads in the group, the consumer takes no record, and Run fails after about
+//     10 s. Its partitions wait until then.
+//   - With a copy of the database that reads in the group, Run fails once the original's commits show that both are
+//     in use.
+//   - With a new or wiped database in an empty group, the consumer continues at the group's offsets. If the former
+//     database returns within a day, Run fails.
+//   - With the former database, after another has read in the group, the consumer goes back to its checkpoints for
+//     the records that it has missed. With inbox.LostCommitsReport it reports them instead.
+//
+// These checks have limits:
+//
+//   - With inbox.LostCommitsIgnore there are no checkpoints, so the consumer notices no second database.
+//   - A copy that starts in an empty group looks like a restore, so it is not rejected when the original returns.
+//     Neither is a current copy that gets all partitions.
+//   - A commit has room for only a short checksum. In about one partition in seventy, another database's commit looks
+//     like an operator's skip, and the consumer reports the missed records instead of reading them. In one in a
+//     thousand, it only logs that the offset "was set elsewhere".
+//   - In a KIP-848 group, or beside static members, a rejection can take a minute longer. This package joins a
+//     KIP-848 group as a classic member. It cannot list that group's members, and so rejects nobody there.
+//   - Offsets that a tool has copied with their metadata can look like lost commits, another database or a re-created
+//     topic.
+//   - Before Kafka 2.8, a source can miss that a topic was re-created, if the new log is already longer than the
+//     group's offset. Expired offsets there lead to the start of the log.
+//
 // # The client library
 //
 // Group membership and the encoding of requests use segmentio/kafka-go. This package reads

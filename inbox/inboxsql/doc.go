@@ -56,6 +56,27 @@
 // deadlock the transaction rejects all statements. The store can detect a procedure's COMMIT, but cannot prevent
 // it; docs/mysql.md says what is left then.
 //
+// The errors about data that a handler may catch are a duplicate key, a violated constraint, a value that does not
+// fit, a SIGNAL and a failed NOWAIT. If a handler fails after it has used a named lock, a variable, a temporary table
+// or a procedure, the store closes the connection. It cannot see what a trigger or a stored function leaves behind.
+// To cancel a statement, the store ends its session with KILL, but never during a commit.
+//
+// As after BeginTx with a level, @@transaction_isolation may show the session's level instead of the transaction's.
+// Calls of the outbox do not take the transaction's snapshot. Keys compare as bytes, and times are stored as
+// microseconds since 1970. A message that exceeds max_allowed_packet cannot be parked, so it stays unacked if it
+// fails. "ackafter stats" counts all keys instead of a sample.
+//
+// These locks can cause waits:
+//
+//   - Above READ COMMITTED, the Cancel of an outbox or a job locks a gap. Two handlers that cancel and then schedule
+//     can deadlock and run again, so make both calls last in the handler.
+//   - Above READ COMMITTED, a wait for a locked key can also block new neighboring keys. Run long transactions that
+//     call Store.Claim at READ COMMITTED.
+//   - Store.Claim with inbox.WithMessage needs a free second connection. Otherwise it takes a lock that can block the
+//     purge and other messages until the commit.
+//   - In a batch, a handler that waits for a lock keeps the locks of the earlier messages. After a deadlock or a
+//     CALL, the messages run one by one.
+//
 // # PostgreSQL
 //
 // The guard row uses a deferred constraint. So a handler in a batch must not execute "set

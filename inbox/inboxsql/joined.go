@@ -61,6 +61,11 @@ type JoinConfig struct {
 // all tables, and the error names that function. For a write from another goroutine, it also follows triggers, views and
 // cascades, but not dynamic SQL. docs/use-it-with.md has the differences from a pool that remain.
 //
+// A query beside an open transaction can see that transaction's writes through a view or a trigger, and any setting
+// that a stored function has made there. A canceled context does not interrupt a running statement. A statement that
+// was prepared outside a transaction shows its errors only at its first use. Conn.Raw and DB.Driver do not give the
+// real driver.
+//
 // The context of an inbox.AfterCommit function uses the pool. That of a finished run, or of a pipeline outside its Tx
 // steps, gets an error, and the former also a warning in the handler's log. Ping, Prepare and a query of no table, such as
 // "select 1", need no handler.

@@ -25,6 +25,11 @@
 //
 // # Links and limits
 //
+// On the page of dead letters, "Since" compares with a message's last failure or change of state, and "Until" with
+// the time when it was first parked. A retry or discard of more than 500 messages commits in batches, each with its
+// part of the record. In a timeline, duplicates that arrived while a message was parked appear at the time when it
+// was handled.
+//
 // The URL of a key's page is ?view=key&key=KEY, and that of a search is ?view=search&q=TEXT. A time
 // filter takes an age, a date, or a time as pages print it. The first 125 bytes find a key of more
 // than 512 bytes, but its duplicates need the full key.

@@ -89,7 +89,7 @@ func (e *event) String() string {
 	return strings.Join([]string{e.id(), e.key, string(e.route), e.lane}, "/")
 }
 
-// parksWithoutMarker reports whether the old release cannot see the event's parked row, see "Limits" in changing-the-key.md.
+// parksWithoutMarker reports whether the old release cannot see the event's parked row, see inbox.Config.PreviousKey.
 func (w *world) parksWithoutMarker(e *event) bool { return len(e.kind) > 512 && w.has(oldKey) }
 
 func (e *event) body() []byte {

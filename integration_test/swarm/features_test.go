@@ -176,7 +176,7 @@ func drawFeatures(r *rand.Rand, added []feature) featureSet {
 		set[deadBlock] = false // inbox.New refuses both.
 	}
 	if set[oldKey] && set[purge] {
-		set[conflicts] = false // changing-the-key.md: "A marker expires with the first event of its previous key."
+		set[conflicts] = false // inbox.Config.PreviousKey: the row of a previous key expires with its first event.
 	}
 	return set
 }

@@ -70,6 +70,8 @@ type Leased struct {
 type ParkedAdmin interface {
 	// RetryParked makes dead letters and scheduled retries due now, resets their attempts, and
 	// returns how many it changed. It skips rows that are missing, waiting, discarded or leased.
+	// Unlike a retry by the command or by inboxadmin, it does not wait for a running handler of the message's lane. The
+	// two handlers can run at once, so pause the consumer first.
 	RetryParked(ctx context.Context, ids []int64) (int, error)
 
 	// DiscardParked deletes the body, headers, broker key and lane of messages, and returns how many

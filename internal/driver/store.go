@@ -24,6 +24,10 @@ type Store[Tx any] interface {
 	// Claim waits for another transaction that holds the key until ctx is canceled or the transaction's
 	// own lock timeout passes, which wraps ErrInFlight. An invalid consumer or key (empty, too
 	// long, NUL, invalid UTF-8) is an error that leaves the transaction usable.
+	//
+	// Claim changes no setting. On PostgreSQL, send any SET TRANSACTION or LOCK TABLE before it, and keep
+	// synchronous_commit on. If a statement_timeout ends the wait for a synchronous standby, COMMIT still reports
+	// success.
 	Claim(ctx context.Context, tx Tx, consumer, key string, opts ...ClaimOption) (Entry, error)
 
 	// SaveResult stores a result with a key that Claim claimed in tx. It accepts any bytes, but
