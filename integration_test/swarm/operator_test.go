@@ -182,7 +182,7 @@ func (w *world) keepCopies(messages []*broker.Message) error {
 // redrive moves the copies back to their queues.
 func (w *world) redrive() {
 	if w.has(oldKey) {
-		return // inbox.Config.PreviousKey forbids it.
+		return // changing-the-key.md forbids it.
 	}
 	w.mu.Lock()
 	copies := w.copies
