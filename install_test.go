@@ -18,6 +18,8 @@ const readmeProgram = `package user
 import (
 	"context"
 
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/kafka"

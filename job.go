@@ -55,6 +55,10 @@ type Job[Tx, T any] struct {
 //
 // name is that of a consumer, and is stored with each job. So keep a job in the program until none of its timers waits.
 //
+// A timer, and a job that another process has added, can start late by the PollInterval of Config.Outbox. A due timer also waits
+// behind the backlog of its job. Processes reserve jobs in 16 groups, so a job can wait for a busy process while another is idle.
+// After a crash, the groups of that process wait for up to 15 s. "ackafter check" warns of jobs that have been due for a minute.
+//
 // The arguments are stored as JSON. A T with data in an unexported field is a mistake that Run reports, unless the field has the tag
 // `json:"-"`. A number in a value of the type any comes back as a json.Number. A stored field that T lacks fails the attempt.
 // The Key of a timer's message is the timer's id.
@@ -174,13 +178,15 @@ func (j *Job[Tx, T]) Add(ctx context.Context, tx Tx, args T) error {
 // of this job with the same tenant and id, unless that one is due. So an id can be used again.
 //
 // The job runs with this tenant, which is empty for none and never comes from ctx. tenant and id have at most 200 bytes of UTF-8
-// without NUL, and id must not be empty.
+// without NUL, and id must not be empty. The job's key is a generated id, so "ackafter show" and the list of dead letters do not
+// know the timer's id.
 func (j *Job[Tx, T]) After(ctx context.Context, tx Tx, tenant, id string, delay time.Duration, args T) error {
 	return j.store(ctx, tx, args, &relaylink.Timer{Tenant: tenant, ID: id, Delay: delay})
 }
 
 // Cancel deletes the timer with this tenant and id. If it returns true and tx commits, the job never runs. It returns false if
-// there is no such timer, or if the timer is due.
+// there is no such timer, or if the timer is due. On MySQL above READ COMMITTED, a Cancel that finds no timer locks a gap, so
+// calls of After can wait for tx, or deadlock with it.
 func (j *Job[Tx, T]) Cancel(ctx context.Context, tx Tx, tenant, id string) (canceled bool, err error) {
 	if j == nil || j.outbox == nil {
 		return false, errNoJob

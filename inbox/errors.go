@@ -21,6 +21,12 @@ var (
 
 	// ErrPrivilege: the database role lacks a privilege that a consumer, the idempotency middleware or a relay
 	// needs. Run, Process and Park return it. The error's text has the GRANT statements for all that is missing.
+	//
+	// A privilege counts if the session has it, also through ownership or an active, inherited role. Each part asks only for
+	// what it uses, and Store.Claim, Outbox.Add and Consumer.Plan make no check. If a privilege is revoked later, Run returns
+	// the error a few seconds after the database has rejected a statement. Two cases count as an outage instead, so that roles
+	// can be rotated: the role can no longer read inbox (for a relay, inbox_outbox), or MySQL rejects the connection of a user
+	// who has no privilege in the database (error 1044).
 	ErrPrivilege = driver.ErrPrivilege
 
 	// ErrRegistration: a consumer, the idempotency middleware or a destination differs from what its name has stored, in a way

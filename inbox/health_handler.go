@@ -33,6 +33,9 @@ func (c *Consumer[Tx]) HealthHandler() http.Handler { return HealthHandler(nil, 
 // The body is always a JSON object with "live", "ready", "problems", "warnings" and "consumers".
 // The handler calls neither databases nor brokers, so it can be polled often. Methods other than
 // GET and HEAD get 405.
+//
+// A consumer stays ready on a read-only database until Run or RunParked has a message to handle. Do not use a source's own
+// Health for liveness, because a restart fixes nothing that it reports.
 func HealthHandler(cfg *HealthConfig, consumers ...HealthReporter) http.Handler {
 	details := cfg != nil && cfg.Details
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

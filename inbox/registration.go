@@ -22,7 +22,12 @@ import (
 //     handled counts as renamed.
 //   - Adds lists groups, queues and webhook endpoints that the name has not used before. The earlier ones stay valid.
 //   - Keys accepts that keys get or lose their tenant. A duplicate of a message from before the change then runs again.
-//     Remove it after the deploy.
+//     Remove it after the deploy. The earlier form can start for one more Retention, and its duplicates run again too.
+//
+// Topics change freely, and another's start never stops a running process. A new group, queue or endpoint needs no entry while
+// the process also uses the stored ones. If two consumers of one database use equal queue names on two RabbitMQ clusters, the
+// clusters need different names. A new webhook also rejects an event that an older one has handled before it started. An
+// idempotent endpoint that rejects a route stays ready if it has accepted another.
 type Changes = registration.Changes
 
 // registrationHandle keeps the embedded field of Consumer unexported.

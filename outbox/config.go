@@ -80,7 +80,8 @@ type Config struct {
 
 	// NewTargets lists the topics, exchanges or queues to which a destination moves on purpose, as an inbox.ErrRegistration
 	// names them, such as "kafka:orders". A move to another broker needs an entry too. Earlier targets stay valid, for a
-	// rollback. Default: none, so Run fails if a destination has had only other targets.
+	// rollback. Default: none, so Run fails if a destination has had only other targets. Messages that are added before
+	// the relay has reached its broker are not checked, once the relay has tried for 2 s.
 	NewTargets []string
 
 	// Logger receives the relay's log. Keys, headers and bodies are never logged. Nil: slog.Default().

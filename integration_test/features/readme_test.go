@@ -10,6 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	kafkago "github.com/segmentio/kafka-go"
 
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/integration_test/kit"
@@ -33,15 +35,15 @@ func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, to
 		_, err := tx.Exec(ctx, `insert into charges (message_key, body) values ($1, $2)`, m.MessageKey, m.Body)
 		return err
 	}
-	consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId", "eventType"), charge, nil) // nil = defaults
+	app, err := ackafter.New(store, nil) // nil = defaults
 	if err != nil {
 		return err
 	}
-	source, err := kafka.Open(ctx, brokers, "billing", []string{topic}, nil)
-	if err != nil {
-		return err
+	openOrders := func(ctx context.Context) (broker.Source, error) {
+		return kafka.Open(ctx, brokers, "billing", []string{topic}, nil)
 	}
-	return consumer.Run(ctx, source) // returns nil when ctx is canceled
+	app.Consume("billing", openOrders, keyfunc.JSON("orderId", "eventType"), charge, nil)
+	return app.Run(ctx) // returns nil when ctx is canceled
 }
 
 // The README's program runs on a database without inbox tables.
@@ -80,6 +82,7 @@ func TestPagesQuoteExamples(t *testing.T) {
 	testenv.RequireDocCode(t, "../../docs/keys.md", "../app/consumerguide_test.go", "filter_test.go")
 	testenv.RequireDocCode(t, "../../docs/failures.md", "../app/consumerguide_test.go")
 	testenv.RequireDocCode(t, "../../docs/telemetry.md", "../../examples/shop/service.go")
-	testenv.RequireDocCode(t, "../../docs/service.md", "../../examples/service/main.go", "../../examples/service/handlers.go")
+	testenv.RequireDocCode(t, "../../docs/service.md", "../../examples/service/main.go", "../../examples/service/handlers.go",
+		"../inboxotel/guide_test.go")
 	testenv.RequireDocCode(t, "../../docs/deploying.md", "../migrations/database_test.go", "../../registration_test.go")
 }
