@@ -41,12 +41,11 @@ func TestEveryFixtureMigratesWhole(t *testing.T) {
 	}
 }
 
-// Each version of the tables since the first release has a fixture on each database. The newest needs one only once
-// another migration follows it.
+// Each version of the tables since the first release has a fixture on each database.
 func TestEveryVersionHasAFixture(t *testing.T) {
 	t.Parallel()
 	for dialect, first := range map[string]int{"postgres": 7, "sqlite": 7, "mysql": 10} {
-		for version := first; version < migrations.Version; version++ {
+		for version := first; version <= migrations.Version; version++ {
 			files, err := fs.Glob(os.DirFS("testdata/compat"), fmt.Sprintf("%s-v%d*.sql", dialect, version))
 			if err != nil || len(files) == 0 {
 				t.Errorf("%s has no fixture of version %d: %v", dialect, version, err)
