@@ -268,8 +268,7 @@ type Config struct {
 	// Run saves them in the background, so a killed process loses the latest counts. Duplicates in Process are not
 	// counted. If very many different keys have duplicates in one interval, the counts are lower bounds.
 	//
-	// Negative turns it off. Less than 10 ms is an error. The store must be a driver.ReplayRecorder, as both
-	// stores of this module are.
+	// Negative turns it off. Less than 10 ms is an error.
 	RecordReplays time.Duration
 
 	// Worker names this process in the inbox tables and in logs.
@@ -329,6 +328,7 @@ type Config struct {
 	Logger *slog.Logger
 
 	// AcceptFindings lists codes of findings, such as "fsync", that are reported with the severity info.
+	// It also lets the consumer start with a setting that it would reject, such as "sync_binlog".
 	//
 	// Default: none.
 	//
@@ -355,9 +355,6 @@ type Config struct {
 // it. Any process of the consumer runs it when it is due. With the defaults, the fourth
 // failure parks a message. A parked message that fails again stays parked, however short the
 // delay.
-//
-// The store must be a driver.Parker, as both stores of this module are. With another store, failed
-// messages always wait in memory.
 type Parking struct {
 	// Hold is the longest retry delay, before jitter, for which a message waits in memory. It also applies to
 	// RetryAfter.
@@ -476,7 +473,7 @@ type Retry struct {
 	// the process does so at least MaxCrashes + 2 times, on Kafka sometimes more. Every unclean exit counts,
 	// including kill -9 and running out of memory.
 	//
-	// Negative means no limit. The store must be a driver.CrashCounter, as both stores of this module are.
+	// Negative means no limit.
 	MaxCrashes int
 
 	// Backoff is the delay before the second attempt. It doubles with each further attempt. The actual delay is

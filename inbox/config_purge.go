@@ -30,8 +30,7 @@ const (
 )
 
 // Purge sets how expired keys are deleted. One process at a time deletes the expired keys of
-// all consumers in the database. The store must be a driver.Purger, as both stores of this module
-// are.
+// all consumers in the database.
 type Purge struct {
 	// Every is the longest interval between two checks for expired keys.
 	//

@@ -1,14 +1,19 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // findings runs "check", and returns each finding as "severity code setting: value". It leaves out
@@ -47,7 +52,7 @@ func TestCitusCheckTables(t *testing.T) {
 	term := onCitus(t)
 	term.must("migrate", "up")
 	term.createDistributed("shops", "text")
-	term.wantFindings("warning citus_undistributed inbox: not distributed, unlike ")
+	term.wantFindings("error citus_undistributed inbox: not distributed, unlike ")
 	term.must("migrate", "distribute", "--colocate-with", "shops")
 	term.wantFindings()
 	term.createDistributed("apart", "bigint")
@@ -115,4 +120,35 @@ func TestCitusCheckWorkers(t *testing.T) {
 
 	alter("nologin")
 	app.wantFindings(onEach("error citus_unreachable WORKER: ")...)
+}
+
+// Beside a distributed table, a crash of the coordinator could commit a handler's write without its key.
+func TestCitusUndistributedInboxDoesNotStart(t *testing.T) {
+	t.Parallel()
+	term := onCitus(t)
+	term.must("migrate", "up")
+	term.createDistributed("shops", "text")
+	pgxStore, _ := term.pgxStore()
+	wantStart := func(want error, accepted ...string) {
+		t.Helper()
+		for name, err := range map[string]error{"inboxpgx": processOne(t, pgxStore, accepted), "inboxsql": processOne(t, term.sqlStore(), accepted)} {
+			if !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), "ackafter migrate distribute") {
+				t.Errorf("%s: got %v, want %v", name, err, want)
+			}
+		}
+	}
+	wantStart(driver.ErrUnsafeSetting)
+	wantStart(nil, "citus_undistributed")
+	term.must("migrate", "distribute", "--colocate-with", "shops")
+	wantStart(nil)
+}
+
+// processOne gives a message to a new consumer.
+func processOne[Tx any](t *testing.T, store inbox.Store[Tx], accepted []string) error {
+	t.Helper()
+	handler := func(context.Context, Tx, *inbox.Message) error { return nil }
+	consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), handler, &inbox.Config{Logger: quiet(), AcceptFindings: accepted})
+	noError(t, err)
+	_, err = consumer.Process(t.Context(), &broker.Message{Body: []byte(`{"id":"A1"}`)})
+	return err
 }

@@ -19,8 +19,7 @@ and what the stored actions of operators hold of them. Use it for erasure reques
 Without it, the command names such keys, and those that differ only in white space.
 
 It also deletes the unpublished outbox messages that the key caused, or that belong to the
-tenant: THEY WILL NEVER BE PUBLISHED. If the database role may not read the outbox, the
-command skips it and says so.
+tenant: THEY WILL NEVER BE PUBLISHED.
 
 By default the keys stay, so a duplicate is still a replay, but has no result. Parked
 messages are discarded and do not run. --keys also deletes the keys and the parked rows:

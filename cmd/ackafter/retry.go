@@ -36,7 +36,7 @@ error. If that and standard input are a terminal, it asks, unless you pass --yes
     There is no warning if you select it by id, or pass --yes.
   - One that is older than the consumer's window may have been sent again with a repaired
     body. The purge keeps that key for the dead letter, but not for a "conflict" or an
-    "invalid key", and releases up to 0.8.0 keep none.
+    "invalid key".
 
 --json counts them as "outside_window" and "older_than_window".
 

@@ -43,10 +43,10 @@ func (b *batch) NewFindings() []driver.Finding {
 }
 
 // ConfigFindings returns the findings of Advise that keep a consumer from starting, such as an unset Isolation on MySQL. It sends
-// no query, and is complete after a successful Check. Consumers and the HTTP middleware log them when they start.
+// no query, and is complete after a successful Check.
 func (s *Store) ConfigFindings() []driver.Finding {
 	if d, ok := s.dialect.(dialect.ConfigAdvisor); ok {
 		return d.ConfigFindings()
 	}
-	return nil
+	return s.sql.CitusFindings()
 }

@@ -1,13 +1,19 @@
 package database_test
 
 import (
+	"context"
+	"database/sql"
 	"os/exec"
 	"strings"
 	"testing"
 
+	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/integration_test/kit"
 	"github.com/ackafter/ackafter/integration_test/servers"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 func TestCheckOfMySQLSettings(t *testing.T) {
@@ -25,5 +31,35 @@ func TestCheckOfMySQLSettings(t *testing.T) {
 			t.Errorf("%s = %s: %v\n%s", name, value, err, out)
 		}
 		mysqltest.Exec(t, db, "set global "+name+" = default")
+	}
+}
+
+// A server that can lose acked commits in a crash runs no handler, unless the program accepts that.
+func TestRelaxedMySQLDurabilityStopsTheStart(t *testing.T) {
+	t.Parallel()
+	db := mysqltest.Open(t, mysqltest.Migrated(t, servers.OwnMySQL(t).Address))
+	store, err := inboxsql.NewWithConfig(db, &inboxsql.Config{Isolation: mysqltest.Isolation(db)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	process := func(id string, accepted ...string) (ran bool, err error) {
+		consumer, err := inbox.New(store, "billing", keyfunc.MessageID(), func(context.Context, *sql.Tx, *inbox.Message) error {
+			ran = true
+			return nil
+		}, &inbox.Config{AcceptFindings: accepted})
+		if err == nil {
+			_, err = consumer.Process(t.Context(), &broker.Message{ID: id})
+		}
+		return ran, err
+	}
+	for name, value := range map[string]string{"innodb_flush_log_at_trx_commit": "2", "sync_binlog": "0"} {
+		mysqltest.Exec(t, db, "set global "+name+" = "+value)
+		if ran, err := process(name); ran || err == nil || !strings.Contains(err.Error(), `add "`+name+`" to AcceptFindings`) {
+			t.Errorf("%s = %s: the handler ran: %t, error: %v", name, value, ran, err)
+		}
+		if ran, err := process(name, name); !ran || err != nil {
+			t.Errorf("%s = %s is accepted: the handler ran: %t, error: %v", name, value, ran, err)
+		}
+		mysqltest.Exec(t, db, "set global "+name+" = 1")
 	}
 }

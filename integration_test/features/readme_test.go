@@ -46,10 +46,41 @@ func consumeOrders(ctx context.Context, pool *pgxpool.Pool, brokers []string, to
 	return app.Run(ctx) // returns nil when ctx is canceled
 }
 
-// The README's program runs on a database without inbox tables.
+// The README's program, and that of package inbox's comment, run on a database without inbox tables.
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	testenv.RequireDocCode(t, "../../README.md", "readme_test.go", "../../examples/service/main.go")
+	chargesOnce(t, consumeOrders)
+	chargesOnce(t, consumeWithoutApp) // Two databases cannot be in the group at once.
+}
+
+// consumeWithoutApp has the code of package inbox's comment.
+func consumeWithoutApp(ctx context.Context, pool *pgxpool.Pool, brokers []string, topic string) error {
+	store, err := inboxpgx.New(pool)
+	if err == nil {
+		err = store.Migrate(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	charge := func(ctx context.Context, tx pgx.Tx, m *inbox.Message) error {
+		_, err := tx.Exec(ctx, `insert into charges (message_key, body) values ($1, $2)`, m.MessageKey, m.Body)
+		return err
+	}
+	consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId", "eventType"), charge, nil) // nil = defaults
+	if err != nil {
+		return err
+	}
+	source, err := kafka.Open(ctx, brokers, "billing", []string{topic}, nil)
+	if err != nil {
+		return err
+	}
+	return consumer.Run(ctx, source) // returns nil when ctx is canceled
+}
+
+// chargesOnce gives consume one order three times, in the group billing of a topic of its own.
+func chargesOnce(t *testing.T, consume func(ctx context.Context, pool *pgxpool.Pool, brokers []string, topic string) error) {
+	t.Helper()
 	pool := pgtest.Empty(t, servers.Postgres(t)).Pool(t, nil)
 	if _, err := pool.Exec(t.Context(), "create table charges (message_key text, body bytea)"); err != nil {
 		t.Fatal(err)
@@ -62,7 +93,7 @@ func TestReadme(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	ended := make(chan error, 1)
-	go func() { ended <- consumeOrders(ctx, pool, brokers, topic) }()
+	go func() { ended <- consume(ctx, pool, brokers, topic) }()
 	kit.Eventually(t, 2*time.Minute, "the offset is committed", func() bool {
 		return len(ended) > 0 || kafkatest.Committed(t, brokers, "billing", topic, 0) == 3
 	})

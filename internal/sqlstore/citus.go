@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/internal/sqlstore/pgadvice"
 	"github.com/ackafter/ackafter/internal/sqlstore/pgsql"
 )
 
@@ -72,6 +73,13 @@ func (d *Dialect) Detect(ctx context.Context, run Runner) error {
 	if err := run(ctx, statement(isDistributed, d.prefix+"inbox", d.schema).Scan(&exists, &citus, &extension)); err != nil || !exists {
 		return err
 	}
+	var apart *string
+	if extension && !citus {
+		if err := run(ctx, statement(pgadvice.FirstDistributed).Scan(&apart)); err != nil {
+			return err
+		}
+	}
+	d.apart.Store(apart)
 	d.citus.Store(citus)
 	d.extension.Store(extension)
 	d.detected.Store(true)
@@ -90,6 +98,14 @@ func (d *Dialect) IsCitus() bool { return d.citus.Load() }
 // HasCitus reports whether Detect has found the extension. A handler's tables may then be distributed even if
 // the inbox is not.
 func (d *Dialect) HasCitus() bool { return d.extension.Load() }
+
+// CitusFindings returns the findings of Detect that keep a part from starting.
+func (d *Dialect) CitusFindings() []driver.Finding {
+	if table := d.apart.Load(); table != nil {
+		return []driver.Finding{pgadvice.Undistributed(*table)}
+	}
+	return nil
+}
 
 // MakeDurable returns the template that makes a PostgreSQL transaction's commit durable.
 func (d *Dialect) MakeDurable() string {

@@ -23,8 +23,9 @@ type Dialect struct {
 	schema string
 	prefix string
 
-	detected, citus, extension atomic.Bool // see Detect
-	advanced                   sync.Map    // by table: the {server-start} for which skipUsedIDs has run
+	detected, citus, extension atomic.Bool            // see Detect
+	apart                      atomic.Pointer[string] // likewise: a table that Citus has distributed, unlike the inbox
+	advanced                   sync.Map               // by table: the {server-start} for which skipUsedIDs has run
 
 	mu       sync.RWMutex
 	expanded map[expansion]string

@@ -42,12 +42,18 @@ const (
 // namedApart is how many tables a finding names.
 const namedApart = 5
 
+// isOnWorkers is true for a row p of pg_dist_partition that is neither a reference table nor a local one.
+const isOnWorkers = `(p.partmethod <> 'n' or p.repmodel <> 't' and p.colocationid <> 0)`
+
+// FirstDistributed returns the name of a distributed table, or null. It fails without the extension.
+const FirstDistributed = `select min(p.logicalrelid::text) from pg_catalog.pg_dist_partition p where ` + isOnWorkers
+
 // clusterQuery reads only the coordinator's catalogs. The tables named in $2 are not the user's, in any schema.
 const clusterQuery = tablesHere + `,
 theirs as (select p.logicalrelid::text as name, coalesce(p.colocationid =
     (select i.colocationid from pg_dist_partition i join here h on h.oid = i.logicalrelid where h.relname = 'inbox'), false) as colocated
   from pg_dist_partition p join pg_class c on c.oid = p.logicalrelid
-  where (p.partmethod <> 'n' or p.repmodel <> 't' and p.colocationid <> 0) and not c.relispartition
+  where ` + isOnWorkers + ` and not c.relispartition
     and c.relname <> all (string_to_array($2::text, ' ')))
 select json_build_object(
 'coordinator', (select groupid = 0 from pg_dist_local_group),
@@ -166,9 +172,9 @@ func aboutColocation(c *cluster, sharded bool) Findings {
 	if c.Apart > namedApart {
 		names += fmt.Sprintf(" and %d more", c.Apart-namedApart)
 	}
-	l.Add(!sharded && c.Apart > 0, driver.SeverityWarning, "citus_undistributed", "inbox", "not distributed, unlike "+names,
-		"If a handler writes to one worker, Citus commits there first and then the claim, without two-phase commit. If the coordinator crashes in between, the message runs again.",
-		"Stop the consumers and run "+distributeCommand+".")
+	if !sharded && c.Apart > 0 {
+		l = append(l, Undistributed(names))
+	}
 	if c.Tables[i].Kind != hashed {
 		return l
 	}
@@ -179,4 +185,14 @@ func aboutColocation(c *cluster, sharded bool) Findings {
 		"A message whose handler writes to these tables usually needs a two-phase commit.",
 		"Nothing, unless handlers write to them. Then distribute them by a text column, colocated with the inbox: see docs/scaling.md.")
 	return l
+}
+
+// Undistributed returns the finding for an inbox on the coordinator, beside the distributed tables with these names.
+func Undistributed(names string) driver.Finding {
+	return driver.Finding{
+		Code: "citus_undistributed", Severity: driver.SeverityError, Setting: "inbox", Value: "not distributed, unlike " + names,
+		Meaning: "If a handler writes to one worker, Citus commits there first and then the claim, without two-phase commit. " +
+			"If the coordinator crashes in between, the message runs again.",
+		Advice: "Stop the consumers and run " + distributeCommand + ".",
+	}
 }

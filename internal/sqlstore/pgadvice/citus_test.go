@@ -41,7 +41,7 @@ func TestFindingsOfCluster(t *testing.T) {
 		{}:                                      "",
 		{layout: `, "coordinator": false`}:      "error citus_node pg_dist_local_group",
 		{layout: plain, down: true}:             "",
-		{layout: plain + `, "apart": 1`}:        "warning citus_undistributed inbox",
+		{layout: plain + `, "apart": 1`}:        "error citus_undistributed inbox",
 		{layout: `, "colocated": 0`}:            "warning citus_colocation inbox",
 		{layout: `, "apart": 9`}:                "info citus_colocation inbox",
 		{layoutErr: stateError("42501")}:        "warning citus_unchecked citus tables",
