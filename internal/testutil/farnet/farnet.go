@@ -2,8 +2,10 @@
 package farnet
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -17,7 +19,11 @@ func Dialer(rtt time.Duration) func(ctx context.Context, network, address string
 		if err != nil {
 			return nil, err
 		}
-		return newFarConn(conn, rtt), nil
+		clock, err := newClock()
+		if err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		return newFarConn(conn, rtt, clock), nil
 	}
 }
 
@@ -28,23 +34,35 @@ type farConn struct {
 	ends    sync.WaitGroup
 }
 
+// clock delays the data of one connection.
+type clock interface {
+	io.Closer
+	sleep(d time.Duration)
+}
+
+// runtimeClock uses Go's timers.
+type runtimeClock struct{}
+
+func (runtimeClock) sleep(d time.Duration) { time.Sleep(d) } //nolint:forbidigo // The delay is what it is for.
+func (runtimeClock) Close() error          { return nil }
+
 // parcel is delayed data and its arrival time.
 type parcel struct {
 	data []byte
 	due  time.Time
 }
 
-func newFarConn(conn net.Conn, rtt time.Duration) *farConn {
+func newFarConn(conn net.Conn, rtt time.Duration, clock clock) *farConn {
 	here, there := net.Pipe()
 	f := &farConn{Conn: conn, arrived: here}
 	under := make(chan parcel, 1024)
 	f.ends.Go(func() {
 		defer close(under)
+		data := make([]byte, 16<<10)
 		for {
-			data := make([]byte, 16<<10)
 			n, err := conn.Read(data)
 			if n > 0 {
-				under <- parcel{data[:n], time.Now().Add(rtt)}
+				under <- parcel{bytes.Clone(data[:n]), time.Now().Add(rtt)}
 			}
 			if err != nil {
 				return
@@ -52,9 +70,9 @@ func newFarConn(conn net.Conn, rtt time.Duration) *farConn {
 		}
 	})
 	f.ends.Go(func() {
-		defer func() { _ = there.Close() }()
+		defer func() { _, _ = there.Close(), clock.Close() }()
 		for p := range under {
-			time.Sleep(time.Until(p.due)) //nolint:forbidigo // The delay is what it is for.
+			clock.sleep(time.Until(p.due))
 
 			_, _ = there.Write(p.data) // It fails once nobody reads any more.
 		}

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package farnet
+
+func newClock() (clock, error) { return runtimeClock{}, nil }
