@@ -91,12 +91,16 @@ select '%[1]s', md5((-n)::text), '', md5(n::text)::bytea, 'dead', 'permanent' fr
 	}
 }
 
-// pooledShop is a postgresShop behind a PgBouncer of its own, with the setting of docs/poolers.md.
+// pooledShop is a postgresShop behind a PgBouncer of its own. Unless that keeps prepared statements, pgx has the setting of docs/poolers.md.
 func pooledShop(tb testing.TB, server string) shop {
 	s := postgresShop(tb, server)
 	direct, err := url.Parse(s.address)
 	require(tb, err)
-	pooled, err := url.Parse(servers.OwnPgBouncer(tb, direct.Port()).Address + "&default_query_exec_mode=exec")
+	address := servers.OwnPgBouncer(tb, direct.Port()).Address
+	if os.Getenv("ACKAFTER_PGBOUNCER_PREPARED") == "" {
+		address += "&default_query_exec_mode=exec"
+	}
+	pooled, err := url.Parse(address)
 	require(tb, err)
 	pooled.Path = direct.Path
 	s.address = pooled.String()

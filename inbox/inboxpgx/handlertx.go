@@ -144,7 +144,7 @@ func (r *handlerTx) callHook(sql string) error {
 
 // allow returns an error for a statement that the handler must not send, and records its effects.
 func (r *handlerTx) allow(sql string) error {
-	effects := r.batch.store.effects.Scan(sql)
+	effects := r.batch.store.effects.Scan(sql, false)
 	if effects.Control != "" {
 		return r.refuse(sql, effects.Control)
 	}

@@ -36,6 +36,7 @@ type session struct {
 	mysql   dialect.MySQLTx   // likewise
 	preview dialect.PreviewTx // likewise
 	raw     sqldriver.Conn
+	texts   *sqltext.Cache // the store's
 	// sem holds a token while the session is unlocked. The lock guards raw and the mutable fields
 	// below. It is a channel, so that a context can end the wait.
 	sem chan struct{}
@@ -67,7 +68,7 @@ var (
 )
 
 // borrow takes a connection out of the pool.
-func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error) {
+func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect, texts *sqltext.Cache) (*session, error) {
 	conn, err := db.Conn(ctx)
 	if err != nil {
 		return nil, connectError(ctx, err)
@@ -78,6 +79,7 @@ func borrow(ctx context.Context, db *sql.DB, d dialect.Dialect) (*session, error
 		returned: make(chan struct{}),
 		embedded: d.SQL().Embedded,
 		since:    time.Now(),
+		texts:    texts,
 	}
 	s.runsCtx, s.cancelRuns = context.WithCancel(context.Background())
 	handed := make(chan sqldriver.Conn, 1)
@@ -301,12 +303,7 @@ func (s *session) hasLeftovers() bool {
 func (s *session) missesOpenRows() bool { return s.pgdriver || s.mysql != nil }
 
 // scan returns the effects of a handler's query.
-func (s *session) scan(query string) sqltext.Effects {
-	if s.mysql != nil {
-		return s.mysql.Scan(query)
-	}
-	return sqltext.Scan(query)
-}
+func (s *session) scan(query string) sqltext.Effects { return s.texts.Scan(query, s.mysql != nil) }
 
 // begin makes a *sql.Tx for one run of a handler.
 func (s *session) begin(ctx context.Context, entry int) (*run, error) {

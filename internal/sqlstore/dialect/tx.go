@@ -8,7 +8,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
-	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // Send runs SQL without arguments. Several statements take one round trip, if the driver allows them.
@@ -70,8 +69,6 @@ type Tx interface {
 // MySQLTx is a Tx on MySQL or MariaDB. These neither have settings for one transaction, nor let the store make a
 // handler's COMMIT fail. A connection takes one statement at a time, and a closed one may go on running it.
 type MySQLTx interface {
-	// Scan replaces sqltext.Scan.
-	Scan(query string) sqltext.Effects
 	// BeforeOpaque returns the SQL, if any, that precedes a handler's query with sqltext.Effects.Opaque. An error ends
 	// the transaction.
 	BeforeOpaque() (string, error)

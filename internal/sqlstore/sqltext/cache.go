@@ -16,7 +16,12 @@ type Cache struct {
 }
 
 // Scan returns the effects of sql.
-func (c *Cache) Scan(sql string) Effects { return c.effects.get(sql, Scan) }
+func (c *Cache) Scan(sql string, isMySQL bool) Effects {
+	if isMySQL {
+		return c.effects.get(sql, ScanMySQL)
+	}
+	return c.effects.get(sql, Scan)
+}
 
 // UsageOf returns the usage of sql.
 func (c *Cache) UsageOf(sql string, isMySQL bool) Usage {

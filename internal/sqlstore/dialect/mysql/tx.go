@@ -10,7 +10,6 @@ import (
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 	"github.com/ackafter/ackafter/internal/sqlstore/dialect"
-	"github.com/ackafter/ackafter/internal/sqlstore/sqltext"
 )
 
 // tx implements dialect.Tx.
@@ -92,8 +91,6 @@ func (t *tx) EndClaim(ctx context.Context) error {
 func (*tx) BeforeRun(time.Duration) (text string, limited bool) { return "", false }
 
 func (*tx) BeforeOwn() string { return "" }
-
-func (*tx) Scan(query string) sqltext.Effects { return sqltext.ScanMySQL(query) }
 
 // NeedsSavepoint is true for the handler's own savepoints, which must nest inside the store's. Triggers and
 // functions need none, because they can neither commit nor hide an error that has ended the transaction.
