@@ -36,6 +36,7 @@ func withoutCredentials(r *http.Request, headers broker.Headers) (kept, credenti
 	if r.URL.RawQuery != "" {
 		secrets = append(secrets, "?"+r.URL.RawQuery)
 	}
+	kept = make(broker.Headers, 0, len(headers))
 	for _, h := range headers {
 		repeatsQuery := len(secrets) > 0 && containsSpelled(string(h.Value), secrets)
 		if repeatsQuery || secretname.HasWord(h.Name) || slices.Contains(urlHeaders, h.Name) {

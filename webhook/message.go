@@ -99,7 +99,7 @@ func messageHeaders(h http.Header, secret []string, contentType string) broker.H
 	for _, name := range secret {
 		isSecret[strings.ToLower(name)] = true
 	}
-	var headers broker.Headers
+	headers := make(broker.Headers, 0, len(h))
 	for _, name := range slices.Sorted(maps.Keys(h)) {
 		lower := strings.ToLower(name)
 		switch {
