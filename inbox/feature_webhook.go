@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -31,7 +32,7 @@ type webhookHandle = eventlist.Handle
 type webhookReceiver[Tx any] struct {
 	consumer *Consumer[Tx]
 	locks    handling.KeyLocks[eventIdentity, struct{}] // a sender may resend an event that is in progress
-	storing  chan struct{}                              // has an element for each call of withoutSlot
+	storing  chan struct{}                              // has an element for each call of pastHandlers that has no slot
 }
 
 type eventIdentity struct {
@@ -42,7 +43,7 @@ type eventIdentity struct {
 func newWebhookReceiver[Tx any](c *Consumer[Tx]) *webhookReceiver[Tx] {
 	storing := maxStoring
 	if size := c.store.PoolSize(); size > 0 {
-		storing = max(size/3, 1) // These take no slot, and must not fill the pool.
+		storing = max(size/3, 1) // Those without a slot must not fill the pool.
 	}
 	return &webhookReceiver[Tx]{consumer: c, storing: make(chan struct{}, storing)}
 }
@@ -125,7 +126,7 @@ func (w *webhookReceiver[Tx]) store(ctx context.Context, r eventlist.Request, e 
 			result, err = c.parkTask(ctx, t, failed)
 		} else {
 			t.patience = patienceOf(r)
-			err = w.withoutSlot(ctx, func(ctx context.Context) (err error) {
+			err = w.pastHandlers(ctx, func(ctx context.Context) (err error) {
 				result, err = c.parkTask(ctx, t, failed)
 				return err
 			})
@@ -141,17 +142,19 @@ func (w *webhookReceiver[Tx]) store(ctx context.Context, r eventlist.Request, e 
 	}
 }
 
-// withoutSlot calls write with a context whose transactions do not queue behind handlers. write must run no handler.
-func (w *webhookReceiver[Tx]) withoutSlot(ctx context.Context, write func(context.Context) error) error {
-	if !w.consumer.store.SingleWriter() { // There, all wait together at the head of the queue for the write lock.
-		select {
-		case w.storing <- struct{}{}:
-			defer func() { <-w.storing }()
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+// pastHandlers calls write with a context whose transactions do not queue behind handlers. write must run no handler.
+func (w *webhookReceiver[Tx]) pastHandlers(ctx context.Context, write func(context.Context) error) error {
+	if w.consumer.store.SingleWriter() { // There, all wait together at the head of the queue for the write lock.
+		return write(connbudget.WithoutHandler(ctx))
 	}
-	return write(connbudget.WithoutHandler(ctx))
+	select {
+	case w.storing <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	leave := sync.OnceFunc(func() { <-w.storing })
+	defer leave()
+	return write(connbudget.PreferSlot(ctx, leave))
 }
 
 // setResult gives an event the result of Park.

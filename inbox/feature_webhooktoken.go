@@ -27,7 +27,7 @@ func (w *webhookReceiver[Tx]) UseToken(ctx context.Context, token eventlist.Toke
 		Worker: c.cfg.Worker, Retention: cmp.Or(token.Lifetime, c.cfg.Retention),
 	}
 	for {
-		err = w.withoutSlot(ctx, func(ctx context.Context) (err error) {
+		err = w.pastHandlers(ctx, func(ctx context.Context) (err error) {
 			fits, err = c.claimToken(ctx, claim)
 			return err
 		})

@@ -97,10 +97,29 @@ func (b *Budget) Expect(use Use) {
 // handler that has a slot, which would wait for itself.
 func (b *Budget) Enter(ctx context.Context, size int) (Slot, error) {
 	u := userOf(ctx)
-	if size <= 0 || u == nil || isWithoutHandler(ctx) || u.inside(b) {
+	switch {
+	case size <= 0 || u == nil || u.inside(b):
 		return Slot{}, nil
+	case isWithoutHandler(ctx):
+		return b.enterIfFree(ctx, u, size), nil
 	}
 	return b.enter(ctx, u, size, time.Time{})
+}
+
+// enterIfFree returns the zero Slot, unless ctx comes from PreferSlot and a slot is free that nobody waits for.
+func (b *Budget) enterIfFree(ctx context.Context, u *user, size int) Slot {
+	taken, ok := ctx.Value(slotTakenKey{}).(func())
+	if !ok {
+		return Slot{}
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	o := b.arrive(u, size)
+	if len(b.waiting) > 0 || !b.take(u, o) {
+		return Slot{}
+	}
+	taken()
+	return Slot{b, u, o, time.Now()}
 }
 
 // enter waits until the given time, or by default as Enter does.
@@ -118,10 +137,8 @@ func (b *Budget) enter(ctx context.Context, u *user, size int, until time.Time) 
 	return Slot{b, u, o, time.Now()}, nil
 }
 
-// join takes a slot and returns no waiter, or joins the queue.
-func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// arrive adapts the budget to u, serves those who were there before, and returns the owner of u. The caller holds b.mu.
+func (b *Budget) arrive(u *user, size int) *owner {
 	b.size = size
 	if u != nil {
 		b.all.asked = max(b.all.asked, u.use.Workers)
@@ -132,6 +149,14 @@ func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
 	}
 	o := b.ownerOf(u)
 	b.grant()
+	return o
+}
+
+// join takes a slot and returns no waiter, or joins the queue.
+func (b *Budget) join(u *user, size int, noHandler bool) (*owner, *waiter) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	o := b.arrive(u, size)
 	if b.take(u, o) {
 		return o, nil
 	}

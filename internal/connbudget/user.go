@@ -54,6 +54,14 @@ func WithoutHandler(ctx context.Context) context.Context {
 
 func isWithoutHandler(ctx context.Context) bool { return ctx.Value(noHandlerKey{}) != nil }
 
+type slotTakenKey struct{}
+
+// PreferSlot is WithoutHandler for a caller that limits its transactions without a slot. If a slot of the pool is
+// free, the transaction takes it and calls taken, which must not block.
+func PreferSlot(ctx context.Context, taken func()) context.Context {
+	return context.WithValue(WithoutHandler(ctx), slotTakenKey{}, taken)
+}
+
 // IsBackground reports whether ctx belongs to a Use with Background.
 func IsBackground(ctx context.Context) bool {
 	u := userOf(ctx)
