@@ -27,9 +27,11 @@ import (
 //     rolls back, but the client and every retry get 500 with the code outcome_unknown.
 //
 // The body is decoded as by encoding/json, except that a byte order mark is ignored. A body that is empty, null, not UTF-8 or
-// no JSON for In gets 400. If In is a struct without fields, the body is ignored. GET, HEAD, OPTIONS and TRACE get 405. The transaction is open
+// no JSON for In gets 400. If In is a struct without fields, the body is ignored. If it has only unexported ones, every request fails with 503.
+// GET, HEAD, OPTIONS and TRACE get 405. The transaction is open
 // while handler runs, also in the mode Leased.
 func JSON[Tx, In, Out any](keys *Middleware[Tx], handler func(r *http.Request, tx Tx, in In) (Out, error)) http.Handler {
+	undecodable := jsontext.CheckDecodable(reflect.TypeFor[In]())
 	return keys.handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !keys.isInside(r) {
 			w.Header().Set("Allow", "POST, PUT, PATCH, DELETE")
@@ -41,6 +43,7 @@ func JSON[Tx, In, Out any](keys *Middleware[Tx], handler func(r *http.Request, t
 		lease := keys.bodies.lease(w)
 		defer lease.Release()
 		in, err := decodeBody[In](w, r, lease, keys.maxJSON)
+		err = cmp.Or(undecodable, err)
 		var tx Tx
 		if err == nil {
 			tx, err = keys.Tx(ctx)

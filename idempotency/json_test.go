@@ -75,6 +75,20 @@ func TestJSONRejectsABodyThatItCannotDecode(t *testing.T) {
 	s.want(1, 1)
 }
 
+func TestJSONRejectsATypeThatStaysEmpty(t *testing.T) {
+	t.Parallel()
+	type unexported struct{ cents int }
+	s := newShop(t, nil, nil)
+	s.front = idempotency.JSON(s.keys, func(_ *http.Request, _ *sql.Tx, in unexported) (int, error) {
+		s.runs.Add(1)
+		return in.cents, nil
+	})
+	if r := s.pay("k", `{"cents":5}`); r.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("%d %s", r.StatusCode, r.body)
+	}
+	s.want(0, 0)
+}
+
 func TestJSONWithoutBodies(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, nil, nil)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 
 	"github.com/ackafter/ackafter/internal/text/jsontext"
 	"github.com/ackafter/ackafter/internal/webhookfingerprint"
@@ -41,9 +42,13 @@ type BulkHandler[Tx any] func(ctx context.Context, tx Tx, ms []*Message) error
 // encoding/json does, which matches field names without regard to case and takes
 // the last of repeated names; keyfunc.JSON does neither. If the body is a form with
 // JSON in its field "payload", as GitHub sends by default, it decodes that field.
+// If T is a struct with only unexported fields, every message gets a permanent error.
 func JSON[T, Tx any](fn func(ctx context.Context, tx Tx, m *Message, v T) error) Handler[Tx] {
 	if fn == nil {
 		return nil
+	}
+	if err := jsontext.CheckDecodable(reflect.TypeFor[T]()); err != nil {
+		return func(context.Context, Tx, *Message) error { return Permanent(fmt.Errorf("inbox: decode body: %w", err)) }
 	}
 	return func(ctx context.Context, tx Tx, m *Message) error {
 		var v T

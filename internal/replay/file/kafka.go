@@ -133,8 +133,12 @@ func recordMessage(o jsonObject, stamp field, r *wire.Record) (*broker.Message, 
 	switch {
 	case err != nil:
 		return nil, err
-	case topic == "", partition < 0, partition > math.MaxInt32, r.Offset < 0:
-		return nil, errors.New("the record's topic, partition or offset is not valid")
+	case topic == "":
+		return nil, errors.New("the record has no topic")
+	case partition < 0, partition > math.MaxInt32:
+		return nil, errors.New("the record's partition is missing or not valid")
+	case r.Offset < 0:
+		return nil, errors.New("the record's offset is missing or not valid")
 	case milliseconds > 0:
 		r.Time = time.UnixMilli(milliseconds)
 	}

@@ -3,6 +3,7 @@ package jsontext
 import (
 	"encoding"
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -48,6 +49,26 @@ func findLostField(t reflect.Type, seen map[reflect.Type]bool) string {
 	return ""
 }
 
+// CheckDecodable returns an error if t is a struct, or points to one, that stays empty whatever is decoded into it.
+func CheckDecodable(t reflect.Type) error {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct || hasUnmarshaler(t) || hasEncodedField(t) || LostField(t) == "" {
+		return nil
+	}
+	return fmt.Errorf("%s has only unexported fields, which JSON leaves empty: begin their names with a capital letter", t)
+}
+
+func hasEncodedField(t reflect.Type) bool {
+	return slices.ContainsFunc(slices.Collect(t.Fields()), IsEncoded)
+}
+
+func hasUnmarshaler(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	return pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
 // IsEncoded reports whether JSON has a field, or the fields that it embeds.
 func IsEncoded(field reflect.StructField) bool {
 	t := field.Type
@@ -60,10 +81,8 @@ func IsEncoded(field reflect.StructField) bool {
 // DecodesItself reports whether t has its own way to restore its unexported fields. Without exported fields, it also needs
 // its own way to encode them.
 func DecodesItself(t reflect.Type) bool {
-	pointer := reflect.PointerTo(t)
-	decodes := pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
-	isOpaque := t.Kind() == reflect.Struct && !slices.ContainsFunc(slices.Collect(t.Fields()), IsEncoded)
-	return decodes && (EncodesItself(t) || !isOpaque)
+	isOpaque := t.Kind() == reflect.Struct && !hasEncodedField(t)
+	return hasUnmarshaler(t) && (EncodesItself(t) || !isOpaque)
 }
 
 // EncodesItself reports whether t has its own way to be encoded.
