@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // copying is a configuration that copies to o.
@@ -253,6 +254,7 @@ func TestCopyBrokerAway(t *testing.T) {
 // less often, and is told of once.
 func TestCopyRefused(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		tries := 0

@@ -352,6 +352,7 @@ func TestFaultEveryConnectionCut(t *testing.T) {
 // A dead letter that cannot be parked.
 func TestFaultParkFails(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	withAndWithoutBatches(t, func(t *testing.T, r *rig) {
 		parks, runs := 0, 0
 		r.store.fault = func(op string, keys []string) error {
@@ -561,6 +562,7 @@ func TestFaultStopWithBrokerDown(t *testing.T) {
 // Every call of the database has a deadline.
 func TestFaultBeginWithoutDeadline(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		bounded := make(chan bool, 10)

@@ -34,6 +34,7 @@ func forBothOutages(t *testing.T, test func(t *testing.T, f *fleet, reason inbox
 
 func TestOutageOfAnHour(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	n, length := testenv.Size(1500, 10_000), time.Duration(testenv.Size(20, 60))*time.Minute
 	for _, lanes := range []int{100, n / 2} {
 		t.Run(fmt.Sprint(lanes, " lanes"), func(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -88,6 +89,7 @@ func TestRelaysShareTheWorkWithoutDuplicates(t *testing.T) {
 // The broker loses single messages of a call, loses confirmations, and answers after the lease has expired.
 func TestOrderSurvivesFaults(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	onEveryStore(t, func(t *testing.T, r *rig) {
 		const n = 400
 		var mu sync.Mutex

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // Batches go by ascending id, no faster than the rate.
@@ -43,6 +44,7 @@ func TestRetryAtARate(t *testing.T) {
 // A long one says how far it came.
 func TestRetryProgress(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	term, _ := onSpy(t, parkedRows(120, nil)...)
 	o := term.run("dead", "retry", "--all", "--rate", "10/s")
 	o.expect(t, exitOK, "retried 120 messages\n", "retried 51 of about 120, up to id 51\n", "retried 101 of about 120, up to id 101\n")

@@ -115,6 +115,7 @@ func TestDeliverRunsRefusedMessages(t *testing.T) {
 
 func TestDeliverKeepsOrderAndStaysLittleAhead(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	l := newLedger(onSQLite(t))
 	l.key = keyfunc.MessageID()
 	var ran []string
@@ -231,6 +232,7 @@ func TestDeliverStopsAtBlockingDeadLetters(t *testing.T) {
 // A live handler has loaded its order before an old message of the lane is stored, and another instance would run that one.
 func TestOldMessageWaitsForRunningHandler(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for database, open := range map[string]func(*testing.T) *terminal{"postgres": onPostgres, "mysql": onMySQL} {
 		for _, way := range []string{"replay", "own lanes", "retry", "correct", "without lanes"} {
 			t.Run(database+"/"+way, func(t *testing.T) {

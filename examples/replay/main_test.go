@@ -8,11 +8,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // The test types the commands that the example prints.
 func TestRepair(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	dir := t.TempDir()
 	program := filepath.Join(dir, "ackafter")
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, "../../cmd/ackafter").CombinedOutput(); err != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/testutil/pgtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // adviceCase changes one thing; code is the finding that comes of it.
@@ -186,6 +187,7 @@ func TestAdviseDurable(t *testing.T) {
 
 func TestAdvisePooler(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	direct, through := pgtest.URL(t, pgtest.Postgres), pgtest.URL(t, pgtest.PgBouncer)
 	for mode, want := range map[pgx.QueryExecMode]string{
 		pgx.QueryExecModeCacheStatement: "pooler_prepared",

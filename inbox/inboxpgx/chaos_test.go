@@ -115,6 +115,7 @@ func chaosSeeds(n int) int {
 // of transaction control that pgx has.
 func TestChaosPasses(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for name, row := range map[string]struct {
 		isolation pgx.TxIsoLevel
 		handler   inbox.Handler[pgx.Tx]

@@ -131,6 +131,7 @@ const (
 // The stores change the planner's settings only for their own statements.
 func TestHandlersKeepThePlannerSettings(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	setUp := func(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, ownPlanner)
 		return err

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"testing"
 
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/internal/testutil/windowcases"
 )
 
@@ -48,6 +49,7 @@ func TestMySQLRedriveConflict(t *testing.T) {
 
 func TestMySQLWaitingMessages(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()

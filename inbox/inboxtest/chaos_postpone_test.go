@@ -13,6 +13,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -58,6 +59,7 @@ func delayedForever(delay error) handler {
 // A round that sat out a delay, or spun until its timeout, would outlast the test binary's limit.
 func TestChaosDoesNotSitOutDelays(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	const reported = "asks for a later attempt each time"
 	try := func(name, want string, cfg inboxtest.ChaosConfig, key keyfunc.Func, newHandler func() handler) {
 		t.Run(name, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxtest"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -56,6 +57,7 @@ func invoicing(invoice func(o Order, chargeID int64) outbox.Message) func(testin
 
 func TestChaosFindsOutboxIDsThatDiffer(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	var messages []*broker.Message
 	for _, id := range []string{"A1", "A2", "A3"} {
 		messages = append(messages, &broker.Message{Key: []byte(id), Body: fmt.Appendf(nil, `{"orderId":%q,"event":"paid"}`, id)})
