@@ -201,7 +201,11 @@ func TestMigrateAfterOtherTools(t *testing.T) {
 			term.exec(`create schema "` + term.schema + `"`)
 		}
 		// Made by a shell: nothing to do; dropped here.
-		term.exec(ups)
+		if term.isMySQL() {
+			term.pipeToClient(ups) // Only the client knows DELIMITER.
+		} else {
+			term.exec(ups)
+		}
 		term.run("migrate", "up").expect(t, exitOK, "already")
 		term.run("migrate", "down", "--yes").expect(t, exitOK, "dropped")
 		// Made here, dropped by a shell, made here again.

@@ -114,12 +114,14 @@ func (term *terminal) backToVersion7() {
 	term.exec(term.downFile("0014_registrations"), term.downFile("0013_notices"), term.downFile("0012_checkpoints"), term.downFile("0011_identity"), term.downFile("0010_oncall"), term.downFile("0009_flow"), term.downFile("0008_outbox"))
 }
 
-// downFile returns the SQL that undoes an additive migration. MySQL takes SQLite's, which has no prepared statements.
+// downFile returns the SQL that undoes an additive migration.
 func (term *terminal) downFile(name string) string {
 	term.t.Helper()
 	files := migrations.SQLite()
 	if strings.HasPrefix(term.url, "postgres") {
 		files = migrations.Postgres()
+	} else if term.isMySQL() {
+		files = migrations.MySQL()
 	}
 	down, err := fs.ReadFile(files, name+".down.sql")
 	noError(term.t, err)
