@@ -23,12 +23,14 @@ import (
 )
 
 // With the setup of docs/service.md, a handler and its outbox message continue the trace of the incoming message.
+//
+//nolint:usetesting // The guide's code has no test context.
 func TestGuideTracing(t *testing.T) {
 	t.Parallel()
 	// A global provider cannot be unset, so the test runs in a process of its own.
 	const child = "ACKAFTER_TEST_GUIDE_TRACING"
 	if os.Getenv(child) == "" {
-		command := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$") //nolint:gosec // The test runs its own program.
+		command := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 		command.Env = append(os.Environ(), child+"=1")
 		if output, err := command.CombinedOutput(); err != nil {
 			t.Fatalf("%v\n%s", err, output)
