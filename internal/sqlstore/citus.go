@@ -38,7 +38,7 @@ var citusMacros = map[string]string{
 	"unsharded-repairs": `(select tenant, consumer, message_key from @inbox_repair_keys)`,
 	"lock-across":       ``,
 	"try-lock-across":   ``,
-	"filter":            `ARG`,
+	"filter":            `(ARG)`,
 	"found-by":          ``,
 	"replan":            ``,
 	"join-inbox":        `join @inbox as i on ARG`,
@@ -48,6 +48,8 @@ var citusMacros = map[string]string{
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
 	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
 
+	// Citus has no generic plan for a query that also reads an ordinary table.
+	"keep-plan":     `select ` + pgsql.ByIndex,
 	"read-by-index": `{on-workers ` + pgsql.InOrderText + `}`,
 	// Runs SET LOCAL statements on the coordinator and the workers. It restores the
 	// propagation setting, so that a handler's SET LOCAL behaves as the user has configured.

@@ -26,7 +26,8 @@ func latest(rows []expiring) time.Time {
 
 // route takes the clauses after SELECT that find purgeable rows i, and returns clauses that can lock those
 // rows. Usually these are the same. Citus locks only within a shard. There route reads the rows, and
-// returns them with clauses for each shard. Those skip a row that has changed meanwhile.
+// returns them with clauses for each shard. Those skip a row that has changed meanwhile. They do not repeat IsAwaited, because
+// Citus fails on a DELETE whose subquery reads ordinary tables.
 func (p *purge) route(ctx context.Context, rows Statement) (parts []Statement, read []expiring, err error) {
 	if !p.sql.IsCitus() {
 		return []Statement{rows}, nil, nil
@@ -41,7 +42,7 @@ func (p *purge) route(ctx context.Context, rows Statement) (parts []Statement, r
 		listed := List(shard, func(r expiring) []any { return r.Args(r.expiry.UnixMicro()) })
 		parts = append(parts, statement(`from {list $2 tenant text, consumer text, message_key text, expiry bigint} as t
 join @inbox as i on i.tenant = t.tenant and i.consumer = t.consumer and i.message_key = t.message_key
-where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+purgeable+` order by i.expires_at`,
+where i.tenant = any($1::text[]) and i.expires_at = {time t.expiry} and `+IsExpired+` order by i.expires_at`,
 			append(RouteArgs(p.sql, shard, tenant), listed)...))
 	}
 	return parts, read, err

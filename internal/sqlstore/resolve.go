@@ -34,9 +34,10 @@ func ResolveCall(ctx context.Context, run Runner, k Key, r *driver.Resolution) e
 	if err != nil {
 		return err
 	}
-	return run(ctx, storeStep(k, &x, x.Result), statement(`update @inbox as i set token = null, lease_until = null,
-  expires_at = case when i.expires_at < {now} + {interval $4} then {now} + {interval $4} else i.expires_at end where `+IsKey,
-		k.Args(driver.KeepResolved.Microseconds())...))
+	return run(ctx, storeStep(k, &x, x.Result),
+		statement(`update @inbox as i set token = null, lease_until = null where `+IsKey, k.Args()...),
+		statement(`update @inbox as i set expires_at = {now} + {interval $4} where `+IsKey+` and {filter i.expires_at < {now} + {interval $4}}`,
+			k.Args(driver.KeepResolved.Microseconds())...))
 }
 
 // lockStoppedRun looks before it locks, so that it does not wait for a step of a run in progress.

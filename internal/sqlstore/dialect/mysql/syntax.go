@@ -55,7 +55,7 @@ var macros = map[string]string{
 	// Ends a derived table that has to be read before the statement's write, and not merged into it.
 	"materialize": `limit 18446744073709551615`,
 
-	"filter":      `ARG`,
+	"filter":      `(ARG)`,
 	"found-by":    ``,
 	"replan":      ``,
 	"limit":       `limit ARG`,

@@ -43,7 +43,7 @@ var macros = map[string]string{
 	"alone":  `ARG`,
 	"server": `''`,
 
-	"filter":      `ARG`,
+	"filter":      `(ARG)`,
 	"found-by":    ``,
 	"replan":      ``,
 	"keep-plan":   ``,
