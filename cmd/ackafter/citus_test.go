@@ -33,12 +33,27 @@ func onDistributed(t *testing.T) *terminal {
 }
 
 // ddl runs statements in one transaction, also in a cleanup. On Citus, concurrent DDL deadlocks even in different schemas.
-func (term *terminal) ddl(statements string) {
+func (term *terminal) ddl(statements ...string) {
 	term.t.Helper()
 	db := term.open()
 	defer db.Close()
-	if _, err := db.ExecContext(context.WithoutCancel(term.t.Context()), fmt.Sprintf("select pg_advisory_xact_lock(%d); %s", migrate.Lock, statements)); err != nil {
-		term.t.Fatalf("%s: %v", statements, err)
+	ctx := context.WithoutCancel(term.t.Context())
+	tx, err := db.BeginTx(ctx, nil)
+	noError(term.t, err)
+	defer func() { _ = tx.Rollback() }()
+	for _, text := range append([]string{fmt.Sprintf("select pg_advisory_xact_lock(%d)", migrate.Lock)}, statements...) {
+		if _, err := tx.ExecContext(ctx, text); err != nil {
+			term.t.Fatalf("%s: %v", text, err)
+		}
+	}
+	noError(term.t, tx.Commit())
+}
+
+// backToVersion8 sends one statement at a time, because Citus rejects CREATE INDEX in a text of several.
+func (term *terminal) backToVersion8() {
+	term.t.Helper()
+	for _, name := range []string{"0014_registrations", "0013_notices", "0012_checkpoints", "0011_identity", "0010_oncall", "0009_flow"} {
+		term.ddl(strings.Split(strings.TrimSuffix(term.downFile(name), ";\n"), ";\n")...)
 	}
 }
 
@@ -84,7 +99,7 @@ func onSharedTables(t *testing.T) *terminal {
 	term.exec(`delete from inbox; delete from inbox_steps; delete from inbox_starts; delete from inbox_replays; delete from inbox_outbox`,
 		`delete from inbox_scheduled; delete from inbox_pauses; select setval('inbox_scheduled_id_seq', 1, false)`,
 		`truncate inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_marks, inbox_purges, inbox_rereads, inbox_outbox_leases, inbox_instances, inbox_actions restart identity`,
-		`truncate inbox_checkpoints, inbox_losses, inbox_notices, inbox_repairs, inbox_repair_keys; drop table if exists totals, bookings`,
+		`truncate inbox_checkpoints, inbox_losses, inbox_notices, inbox_repairs, inbox_repair_keys, inbox_bindings, inbox_called_keys; drop table if exists totals, bookings`,
 		`insert into inbox_purges default values; select setval('inbox_outbox_id_seq', 1, false)`)
 	return &term
 }

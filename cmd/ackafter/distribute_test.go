@@ -142,7 +142,7 @@ func TestCitusDistributeStoredOutbox(t *testing.T) {
 func TestCitusMigrateDistributedTables(t *testing.T) {
 	t.Parallel()
 	term := onDistributed(t)
-	term.ddl(term.downFile("0014_registrations") + term.downFile("0013_notices") + term.downFile("0012_checkpoints") + term.downFile("0011_identity") + term.downFile("0010_oncall") + term.downFile("0009_flow"))
+	term.backToVersion8()
 	term.run("check").expect(t, exitFailure, "tables_version")
 	term.run("migrate", "up").expect(t, exitOK, "from version 8 to 14")
 	term.wantColocated("shops")
@@ -209,7 +209,7 @@ func TestCitusDistributeAfterManualWork(t *testing.T) {
 	term.wantColocated("inbox_outbox")
 	term.createDistributed("shops", `text collate "C"`)
 	term.run("migrate", "distribute", "--colocate-with", "shops").expect(t, exitFailure, "identity column", "down files from migration 14 back to 8")
-	term.ddl(term.downFile("0014_registrations") + term.downFile("0013_notices") + term.downFile("0012_checkpoints") + term.downFile("0011_identity") + term.downFile("0010_oncall") + term.downFile("0009_flow"))
+	term.backToVersion8()
 	term.ddl(term.downFile("0008_outbox"))
 	term.must("migrate", "up")
 	term.must("migrate", "distribute", "--colocate-with", "shops")

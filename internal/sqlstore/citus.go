@@ -24,6 +24,9 @@ import (
 // skips locked rows. Citus rejects such a lock across shards. If a and c are in one shard and b in another, byShard makes two
 // groups. The first statement gets {"a","c"} as an array (see RouteArgs), from which Citus sees that one shard is enough.
 
+// yieldingTenant is an ordinary table's tenant that can be compared with a sharded one's, which has the collation of the user's tables.
+const yieldingTenant = `tenant collate "default" as tenant`
+
 // citusMacros replaces macros of PostgreSQL.
 var citusMacros = map[string]string{
 	"now":  `statement_timestamp()`,
@@ -34,8 +37,8 @@ var citusMacros = map[string]string{
 	"server":            `{server-start}`,
 	"started-steps":     `@inbox_steps`,
 	"unsharded":         `(select * from ARG)`,
-	"unsharded-parked":  `(select tenant, consumer, message_key, state, reason, parked_at from @inbox_parked)`,
-	"unsharded-repairs": `(select tenant, consumer, message_key from @inbox_repair_keys)`,
+	"unsharded-parked":  `(select ` + yieldingTenant + `, consumer, message_key, state, reason, parked_at from @inbox_parked)`,
+	"unsharded-repairs": `(select ` + yieldingTenant + `, consumer, message_key from @inbox_repair_keys)`,
 	"lock-across":       ``,
 	"try-lock-across":   ``,
 	"filter":            `(ARG)`,
