@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -86,14 +87,15 @@ type ledger[Tx any] struct {
 
 // settle runs consumers until only dead letters are left, and then acts as the operator. It returns how many runs it has retried.
 func (l *ledger[Tx]) settle() (retried int) {
-	deadline := time.Now().Add(5 * time.Minute)
-	for pending := true; pending; {
-		if time.Now().After(deadline) {
-			l.Fatal("the messages do not settle")
-		}
+	fewest, progressed := math.MaxInt, time.Now()
+	for fewest > 0 {
 		l.runBriefly()
-		st := l.queue.Stats()
-		pending = st.Acked < len(l.checkouts) || l.count("select count(*) from inbox_parked where state in ('retry', 'waiting')") > 0
+		pending := max(len(l.checkouts)-l.queue.Stats().Acked, 0) + l.count("select count(*) from inbox_parked where state in ('retry', 'waiting')")
+		if pending < fewest {
+			fewest, progressed = pending, time.Now()
+		} else if time.Since(progressed) > 5*time.Minute {
+			l.Fatalf("%d messages do not settle", pending)
+		}
 	}
 	admin, ok := l.store.(interface {
 		driver.ParkedAdmin
