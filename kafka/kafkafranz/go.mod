@@ -8,7 +8,7 @@ replace github.com/ackafter/ackafter => ../../
 require (
 	github.com/ackafter/ackafter v0.0.0-20270105180703-69990e6f5f78
 	// The source relies on the order of this version's group callbacks.
-	github.com/twmb/franz-go v1.22.5
+	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
 )
 
