@@ -7,7 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
@@ -48,6 +50,8 @@ type Job[Tx, T any] struct {
 	outbox relaylink.Outbox[Tx] // nil after a mistake
 
 	warnIfIdle func(ctx context.Context)
+	log        *slog.Logger
+	tinyDelay  sync.Once
 }
 
 // NewJob adds a job to app. Run then runs handler exactly once for each call of Add or After, in a transaction of its own, in
@@ -98,7 +102,7 @@ func addJob[Tx, T any](a *App[Tx], name string, cfg *JobConfig[T], newConsumer f
 	)
 	in.Tenant = tenantOfJob
 	p := &part{kind: kindJob, name: name, uses: consumerUses(in)}
-	job := &Job[Tx, T]{name: name, lane: cfg.Lane, warnIfIdle: func(context.Context) {}}
+	job := &Job[Tx, T]{name: name, lane: cfg.Lane, warnIfIdle: func(context.Context) {}, log: a.cfg.Logger}
 	if cfg.AddOnly {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -175,7 +179,8 @@ func (j *Job[Tx, T]) Add(ctx context.Context, tx Tx, args T) error {
 }
 
 // After sets a timer: a job that is due after a delay, which counts from the call, by the database's clock. It replaces a timer
-// of this job with the same tenant and id, unless that one is due. So an id can be used again.
+// of this job with the same tenant and id, unless that one is due. So an id can be used again. The first delay between zero and a millisecond
+// logs a warning, because it is probably a number without a unit. It is no error, because time.Until can return such a delay.
 //
 // The job runs with this tenant, which is empty for none and never comes from ctx. tenant and id have at most 200 bytes of UTF-8
 // without NUL, and id must not be empty. The job's key is a generated id, so "ackafter show" and the list of dead letters do not
@@ -215,6 +220,12 @@ func (j *Job[Tx, T]) store(ctx context.Context, tx Tx, args T, timer *relaylink.
 		job.Lane = j.lane(args)
 	}
 	j.warnIfIdle(ctx)
+	if timer != nil && timer.Delay > 0 && timer.Delay < time.Millisecond {
+		j.tinyDelay.Do(func() {
+			j.log.WarnContext(ctx, "ackafter: a timer is due at once, because its delay is below a millisecond: a number needs a unit, as in 15*time.Minute",
+				slog.String("job", j.name), slog.Duration("delay", timer.Delay))
+		})
+	}
 	if err := j.outbox.AddJob(ctx, tx, job); err != nil {
 		return fmt.Errorf("ackafter: job %q: %w", j.name, err)
 	}

@@ -465,6 +465,19 @@ func TestJobRejectsBadInput(t *testing.T) {
 	}
 }
 
+func TestADelayWithoutAUnitIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	job := ackafter.NewJob(r.newApp(), "expiry", note, nil)
+	for _, delay := range []time.Duration{-time.Second, 0, time.Millisecond, 900, 15} {
+		r.after(job, "", delay.String(), delay, "due")
+	}
+	if got := strings.Count(r.logged(), "a number needs a unit"); got != 1 {
+		t.Errorf("%d warnings:\n%s", got, r.logged())
+	}
+	r.has(r.logged(), "job=expiry delay=900ns")
+}
+
 func TestRunReportsTheMistakesOfJobs(t *testing.T) {
 	t.Parallel()
 	type private struct{ Order struct{ cents int } }
