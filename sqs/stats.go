@@ -22,6 +22,8 @@ type Stats struct {
 	Unsent   int           // acks whose deletes are pending
 	Oldest   time.Duration // time since the oldest unsettled message was received
 
+	MaxReceives int // the maxReceiveCount of the queue's redrive policy, as Open has read it; 0 without a policy
+
 	Received        int64 // messages received, including redeliveries
 	Acks            int64 // deletes that SQS confirmed
 	Nacks           int64 // messages returned to SQS
@@ -40,7 +42,7 @@ type Stats struct {
 func (s *Source) Stats() Stats {
 	l := s.inflight.stats()
 	st := Stats{
-		Waiting: l.waiting, InFlight: l.out, Unsent: l.unsent, Returned: int64(l.returned),
+		Waiting: l.waiting, InFlight: l.out, Unsent: l.unsent, Returned: int64(l.returned), MaxReceives: s.redrive.maxReceives,
 		Received: s.counters.received.Load(), Acks: s.counters.acks.Load(), Nacks: s.counters.nacks.Load(),
 		StaleAcks: s.counters.staleAcks.Load(), Lost: s.counters.lost.Load(),
 		Redelivered: s.counters.redelivered.Load(), RefusedAcks: s.counters.refused.Load(),

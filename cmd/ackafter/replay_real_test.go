@@ -168,37 +168,69 @@ func TestRealReplayOfRabbitMQ(t *testing.T) {
 	}
 }
 
-// A dead-letter queue is looked at and has all of its messages afterwards. Copies of
-// them reach a queue with their ids and times.
-func TestRealReplayOfSQS(t *testing.T) {
+// sqsServer is the test server of SQS. flags make a command use it.
+type sqsServer struct {
+	*awssqs.Client
+	flags []string
+}
+
+func newSQSServer(t *testing.T) sqsServer {
+	t.Helper()
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	t.Setenv("AWS_ACCESS_KEY_ID", "x")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "x")
 	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
-	term := replayTerminal(t)
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	t.Cleanup(transport.CloseIdleConnections)
-	client := awssqs.New(awssqs.Options{
+	return sqsServer{flags: []string{"--sqs-endpoint", address, "--sqs-region", "elasticmq"}, Client: awssqs.New(awssqs.Options{
 		HTTPClient: &http.Client{Transport: transport},
 		Region:     "elasticmq", BaseEndpoint: &address, Credentials: credentials.NewStaticCredentialsProvider("x", "x", ""),
-	})
-	name := fmt.Sprintf("ackafter-replay-%d", time.Now().UnixNano())
-	made, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name})
+	})}
+}
+
+func (s sqsServer) newQueue(t *testing.T, attributes map[string]string) (name string, made *awssqs.CreateQueueOutput) {
+	t.Helper()
+	name = fmt.Sprintf("ackafter-replay-%d", time.Now().UnixNano())
+	made, err := s.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_, err := client.DeleteQueue(context.WithoutCancel(t.Context()), &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl})
-		if err != nil {
+		if _, err := s.DeleteQueue(context.WithoutCancel(t.Context()), &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl}); err != nil {
 			t.Error(err)
 		}
 	})
+	return name, made
+}
+
+// The policy allows one receive, so the last plan finds the message only if nothing has received it before.
+func TestRealPlanSparesAQueueWithARedrivePolicy(t *testing.T) {
+	client := newSQSServer(t)
+	term := replayTerminal(t)
+	dead, _ := client.newQueue(t, nil)
+	policy := `{"deadLetterTargetArn":"arn:aws:sqs:elasticmq:000000000000:` + dead + `","maxReceiveCount":"1"}`
+	name, made := client.newQueue(t, map[string]string{"RedrivePolicy": policy})
+	if _, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{QueueUrl: made.QueueUrl, MessageBody: new(`{"id":"done"}`)}); err != nil {
+		t.Fatal(err)
+	}
+	plan := append([]string{"replay", "plan", "sqs:" + name, "--consumer", "billing", "--limit", "1"}, client.flags...)
+	term.run(plan...).expect(t, exitUsage, "maxReceiveCount of 1", "--allow-redrive")
+	term.run(append([]string{"check", "sqs:" + name, "--consumer", "billing"}, client.flags...)...).expect(t, exitOK)
+	term.run(append(plan, "--allow-redrive")...).rows(t, "replay 1 already")
+}
+
+// A dead-letter queue is looked at and has all of its messages afterwards. Copies of
+// them reach a queue with their ids and times.
+func TestRealReplayOfSQS(t *testing.T) {
+	client := newSQSServer(t)
+	term := replayTerminal(t)
+	name, made := client.newQueue(t, nil)
 	for _, body := range orderBodies {
 		if _, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{QueueUrl: made.QueueUrl, MessageBody: &body}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	flags := []string{"--sqs-endpoint", address, "--sqs-region", "elasticmq"}
+	flags := client.flags
 	for range 2 {
 		o := term.run(append([]string{"replay", "plan", "sqs:" + name, "--consumer", "billing", "--idle", "3s"}, flags...)...)
 		o.foreseen(t)

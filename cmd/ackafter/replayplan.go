@@ -17,7 +17,8 @@ import (
 
 const replayPlanHelp = `Read a range of messages and show what a consumer would do with them: which are new and
 would run, which were already handled, which conflict, and which are outside the window.
-The command changes no offset, key or message. SQS does count each read as a receive.
+The command changes no offset, key or message. SQS does count each read as a receive,
+so a queue with a redrive policy needs --allow-redrive.
 
 Keys are derived with the consumer's stored key definition. The database does not store
 --fingerprint, --tenant and --event-time, so pass them unless the consumer uses the defaults.
@@ -74,6 +75,7 @@ func (p *program) replayPlanCommand(engine *replay.Engine) *cobra.Command {
 	}
 	addConsumerFlags(command, &request.Consumer, "the `consumer` (required)")
 	s = newRangeFlags(command)
+	command.Flags().BoolVar(&s.AllowRedrive, "allow-redrive", false, "read an SQS queue although its redrive policy may then move messages to the dead letter queue")
 	return command
 }
 

@@ -26,6 +26,8 @@ type Selection struct {
 	Limit int
 	// Idle ends the reading of a stream or a queue.
 	Idle time.Duration
+	// AllowRedrive allows an SQS queue that has a redrive policy.
+	AllowRedrive bool
 	// File and Webhook apply if the source is a file.
 	File    file.Options
 	Webhook Webhook
@@ -87,10 +89,13 @@ func (s *Selection) openSQS(ctx context.Context, e *Engine) (*openSource, error)
 	if err != nil {
 		return nil, err
 	}
+	if limit := source.Stats().MaxReceives; limit > 0 && !s.AllowRedrive {
+		return nil, errors.Join(cli.Usagef("%s has a redrive policy with a maxReceiveCount of %d, and a plan counts as one or two receives of each message, "+
+			"so it can move messages to the dead letter queue: pass --allow-redrive to accept that", s.Source.Text, limit), source.Close(ctx))
+	}
 	input := newOpenSource(e, &queueRange{Source: source, idle: s.Idle}, s.Conditions)
 	input.notes = []string{
-		"Each message was received and given back, which SQS counts as one more receive, or two: a queue with a redrive " +
-			"policy moves a message away when it reaches maxReceiveCount. While the command ran, nobody else got them.",
+		"Each message was received and given back, which SQS counts as one more receive, or two. While the command ran, nobody else got them.",
 	}
 	return input, nil
 }

@@ -97,8 +97,9 @@ func (r *openSource) report() Found {
 }
 
 // CheckWindow compares a consumer's retention with how long a topic or a queue can deliver a message again.
+// It receives no message.
 func (e *Engine) CheckWindow(ctx context.Context, source Endpoint, retention time.Duration) ([]inbox.Finding, error) {
-	r, err := (&Selection{Source: source}).open(ctx, e, time.Time{})
+	r, err := (&Selection{Source: source, AllowRedrive: true}).open(ctx, e, time.Time{})
 	if err != nil {
 		return nil, err
 	}
