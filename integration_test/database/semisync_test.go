@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,6 +18,22 @@ import (
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 )
+
+func TestCheckFindsAShortSemisynchronousTimeout(t *testing.T) {
+	t.Parallel()
+	dsn, program := mysqltest.Migrated(t, servers.OwnMariaDB(t).Address), kit.Build(t, "cmd/ackafter")
+	admin := mysqltest.Open(t, dsn)
+	for _, step := range []struct {
+		setting string
+		warns   bool
+	}{{"enabled = on", true}, {"timeout = 18446744073709551615", false}, {"timeout = 3600000", false}, {"timeout = 3599999", true}, {"enabled = off", false}} {
+		mysqltest.Exec(t, admin, "set global rpl_semi_sync_master_"+step.setting)
+		out, err := exec.CommandContext(t.Context(), program, "check", "--json", "--database", dsn).Output()
+		if err != nil || strings.Contains(string(out), `"code": "semisync_timeout"`) != step.warns {
+			t.Errorf("%s: %v\n%s", step.setting, err, out)
+		}
+	}
+}
 
 // The primary waits for a replica that it does not have. Neither the message nor its duplicate may count as done.
 func TestNoAckBeforeTheSemisynchronousReplica(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/schema/migrate"
@@ -137,6 +138,11 @@ func (s server) judge(poolSize int, r driver.AdviceRequest) (found pgadvice.Find
 	add(s["innodb_read_only"] == "ON", driver.SeverityError, "innodb_read_only", "InnoDB takes no writes: nothing can be claimed.", "Connect to the primary.")
 	add(s["innodb_deadlock_detect"] == "OFF", driver.SeverityWarning, "innodb_deadlock_detect",
 		"Handlers that deadlock wait for their timeout, which uses an attempt.", "Turn it on.")
+	timeout := s.semisyncTimeout()
+	millis, _ := strconv.ParseUint(s[timeout], 10, 64)
+	found.Add(timeout != "" && millis < uint64(time.Hour.Milliseconds()), driver.SeverityWarning, "semisync_timeout", timeout, s[timeout],
+		"After that many milliseconds without a replica, replication turns asynchronous, and a failover can lose the writes of acked messages.",
+		"Set it above your longest outage of the replicas, and to at least 3600000.")
 	// Only information: the server may have no replica, or replicas with other settings.
 	found.Add(s.reordersCommits(), driver.SeverityInfo, "commit_order", "replica_preserve_commit_order", "OFF",
 		"A replica with these settings can have a checkpoint without the commits before it. If it is promoted, their loss can go unnoticed.",

@@ -19,6 +19,7 @@ const showVariables = `show session variables where variable_name in ('version',
   'transaction_isolation', 'tx_isolation', 'innodb_flush_log_at_trx_commit', 'innodb_deadlock_detect', 'log_bin', 'sync_binlog',
   'binlog_format', 'read_only', 'wsrep_on', 'unique_checks', 'max_allowed_packet', 'max_connections',
   'group_replication_single_primary_mode', 'innodb_read_only', 'rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled',
+  'rpl_semi_sync_master_timeout', 'rpl_semi_sync_source_timeout',
   'replica_parallel_workers', 'replica_preserve_commit_order', 'slave_parallel_workers', 'slave_preserve_commit_order')`
 
 // knownServer is the last result of readServer.
@@ -56,7 +57,18 @@ func (d *mysql) server(ctx context.Context, q dialect.Querier) (server, error) {
 // showsCommitsEarly reports whether others may see a commit that a crash or a failover can still undo. Without a
 // binary log, InnoDB shows it before it is on disk. A semisynchronous primary may show it before a replica has it.
 func (s server) showsCommitsEarly() bool {
-	return s["log_bin"] != "ON" || s["rpl_semi_sync_master_enabled"] == "ON" || s["rpl_semi_sync_source_enabled"] == "ON"
+	return s["log_bin"] != "ON" || s.semisyncTimeout() != ""
+}
+
+// semisyncTimeout names the variable that limits a COMMIT's wait for a replica, in milliseconds. It returns "" unless the
+// server is a semisynchronous primary. MySQL has the names with "source" since 8.0.26.
+func (s server) semisyncTimeout() string {
+	for _, prefix := range []string{"rpl_semi_sync_source_", "rpl_semi_sync_master_"} {
+		if s[prefix+"enabled"] == "ON" {
+			return prefix + "timeout"
+		}
+	}
+	return ""
 }
 
 // reordersCommits reports whether this server, as a replica, may commit a transaction before an earlier one. MySQL has
