@@ -3,6 +3,7 @@ package webhooks_test
 import (
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -139,13 +140,15 @@ func TestGitLabLargeEvent(t *testing.T) {
 	t.Parallel()
 	verifier := must(senders["GitLab"].verifier("secret_0"))
 	e := newEndpoint(t, senders["GitLab"], false)
+	// On a busy machine, storing 25 MB can outlast the default, after which the response is 503 and the storing goes on.
+	handler := must(webhook.Handler(e.consumer, verifier, &webhook.Config{Endpoint: "partner", RespondWithin: time.Minute, Logger: slog.New(slog.DiscardHandler)}))
 	for size, want := range map[int]int{25_000_000: http.StatusOK, 25<<20 + 1: http.StatusRequestEntityTooLarge} {
 		r := e.proxied("", `{}`+strings.Repeat(" ", size-2), headers("Idempotency-Key", "1"))
 		w := httptest.NewRecorder()
 		if err := webhook.Sign(r, verifier); err != nil {
 			t.Fatal(err)
 		}
-		if e.handler.ServeHTTP(w, r); w.Code != want {
+		if handler.ServeHTTP(w, r); w.Code != want {
 			t.Errorf("%d bytes get %d", size, w.Code)
 		}
 	}
