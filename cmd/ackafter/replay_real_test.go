@@ -204,7 +204,7 @@ func (s sqsServer) newQueue(t *testing.T, attributes map[string]string) (name st
 }
 
 // The policy allows one receive, so the last plan finds the message only if nothing has received it before.
-func TestRealPlanSparesAQueueWithARedrivePolicy(t *testing.T) {
+func TestRealPlanSparesAQueueWithARedrivePolicy(t *testing.T) { //nolint:paralleltest // newSQSServer sets the environment.
 	client := newSQSServer(t)
 	term := replayTerminal(t)
 	dead, _ := client.newQueue(t, nil)
@@ -221,7 +221,7 @@ func TestRealPlanSparesAQueueWithARedrivePolicy(t *testing.T) {
 
 // A dead-letter queue is looked at and has all of its messages afterwards. Copies of
 // them reach a queue with their ids and times.
-func TestRealReplayOfSQS(t *testing.T) {
+func TestRealReplayOfSQS(t *testing.T) { //nolint:paralleltest // newSQSServer sets the environment.
 	client := newSQSServer(t)
 	term := replayTerminal(t)
 	name, made := client.newQueue(t, nil)

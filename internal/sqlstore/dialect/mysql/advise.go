@@ -140,7 +140,7 @@ func (s server) judge(poolSize int, r driver.AdviceRequest) (found pgadvice.Find
 		"Handlers that deadlock wait for their timeout, which uses an attempt.", "Turn it on.")
 	timeout := s.semisyncTimeout()
 	millis, _ := strconv.ParseUint(s[timeout], 10, 64)
-	found.Add(timeout != "" && millis < uint64(time.Hour.Milliseconds()), driver.SeverityWarning, "semisync_timeout", timeout, s[timeout],
+	found.Add(timeout != "" && millis < uint64(time.Hour/time.Millisecond), driver.SeverityWarning, "semisync_timeout", timeout, s[timeout],
 		"After that many milliseconds without a replica, replication turns asynchronous, and a failover can lose the writes of acked messages.",
 		"Set it above your longest outage of the replicas, and to at least 3600000.")
 	// Only information: the server may have no replica, or replicas with other settings.
