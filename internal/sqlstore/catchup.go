@@ -11,17 +11,14 @@ import (
 // behind, or in the parked table. Its key has to last until then. A claim applies driver.Claim.WaitingSince
 // to the row that it has read, so its statements stay as they are. The purge applies IsAwaited.
 
-// IsAwaited is true if a waiting message or a repair may need the key of row i. The subqueries have the form that Citus needs.
+// IsAwaited is true if a waiting message or a repair may need the key of row i. The subquery has the form that Citus needs.
 //
 // The last_seen_at of a retired name is driver.RetiredAt. A dead letter with one of the three reasons has already met its
 // key or its horizon, and its retry is meant to run once the key has expired.
 const IsAwaited = `(exists (select 1 from {unsharded @inbox_consumers} as c
     where c.consumer = i.consumer and c.caught_up_at < i.expires_at and c.last_seen_at > {time 1000000})
-  or exists (select 1 from {unsharded-parked} as w {force-index inbox_parked_message}
-    where w.tenant = i.tenant and w.consumer = i.consumer and w.message_key = i.message_key
-      and {filter w.parked_at < i.expires_at and w.state <> 'discarded' and w.reason not in ('conflict', 'outside window', 'key expired')})
-  or exists (select 1 from {unsharded-repairs} as r {force-index primary}
-    where r.tenant = i.tenant and r.consumer = i.consumer and r.message_key = i.message_key))`
+  or {parked-before-expiry w.state <> 'discarded' and w.reason not in ('conflict', 'outside window', 'key expired')}
+  or {in-repair})`
 
 // CatchUp implements [driver.Purger].
 func (s *Store) CatchUp(ctx context.Context, consumer string, to time.Time) (time.Time, error) {

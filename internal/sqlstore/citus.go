@@ -24,32 +24,34 @@ import (
 // skips locked rows. Citus rejects such a lock across shards. If a and c are in one shard and b in another, byShard makes two
 // groups. The first statement gets {"a","c"} as an array (see RouteArgs), from which Citus sees that one shard is enough.
 
-// yieldingTenant is an ordinary table's tenant that can be compared with a sharded one's, which has the collation of the user's tables.
-const yieldingTenant = `tenant collate "default" as tenant`
-
 // citusMacros replaces macros of PostgreSQL.
 var citusMacros = map[string]string{
 	"now":  `statement_timestamp()`,
 	"time": `{utc timestamp 'epoch' + (ARG)::bigint / 1000000 * interval '1 second' + {interval (ARG)::bigint % 1000000}}`,
 
-	"route":             `and ARG`,
-	"server-start":      `concat({micros pg_postmaster_start_time()}, ' ', pg_last_wal_replay_lsn())`,
-	"server":            `{server-start}`,
-	"started-steps":     `@inbox_steps`,
-	"unsharded":         `(select * from ARG)`,
-	"unsharded-parked":  `(select ` + yieldingTenant + `, consumer, message_key, state, reason, parked_at from @inbox_parked)`,
-	"unsharded-repairs": `(select ` + yieldingTenant + `, consumer, message_key from @inbox_repair_keys)`,
-	"lock-across":       ``,
-	"try-lock-across":   ``,
-	"filter":            `(ARG)`,
-	"found-by":          ``,
-	"replan":            ``,
-	"join-inbox":        `join @inbox as i on ARG`,
-	"join-steps":        `join @inbox_steps as s on ARG`,
-	"where-inbox":       `where ARG`,
-	"with-keys-of":      `where (tenant, consumer, message_key) in (select ARG.tenant, ARG.consumer, ARG.message_key from ARG)`,
+	"route":           `and ARG`,
+	"server-start":    `concat({micros pg_postmaster_start_time()}, ' ', pg_last_wal_replay_lsn())`,
+	"server":          `{server-start}`,
+	"started-steps":   `@inbox_steps`,
+	"unsharded":       `(select * from ARG)`,
+	"lock-across":     ``,
+	"try-lock-across": ``,
+	"filter":          `(ARG)`,
+	"found-by":        ``,
+	"replan":          ``,
+	"join-inbox":      `join @inbox as i on ARG`,
+	"join-steps":      `join @inbox_steps as s on ARG`,
+	"where-inbox":     `where ARG`,
+	"with-keys-of":    `where (tenant, consumer, message_key) in (select ARG.tenant, ARG.consumer, ARG.message_key from ARG)`,
 	// A ctid repeats in each shard. $1 are the tenants, see purge.route.
 	"inbox-rows": `tenant = any($1::text[]) and (tenant, consumer, message_key) in (select i.tenant, i.consumer, i.message_key ARG)`,
+
+	// A shard gets an ordinary table as a list without an index, which EXISTS would scan for each row. So these
+	// conditions look the key up in a JSON object, which is a binary search.
+	"json-key": `jsonb_build_array(ARG.tenant::text, ARG.consumer, ARG.message_key)::text collate "C"`,
+	"parked-before-expiry": `coalesce(((select jsonb_object_agg(g.name, g.first) from (select {json-key w} as name, {micros min(w.parked_at)} as first
+    from @inbox_parked as w where ARG group by 1) as g) ->> ({json-key i}))::bigint < {micros i.expires_at}, false)`,
+	"in-repair": `(select jsonb_object_agg({json-key r}, 0) from @inbox_repair_keys as r) ->> ({json-key i}) is not null`,
 
 	// Citus has no generic plan for a query that also reads an ordinary table.
 	"keep-plan":     `select ` + pgsql.ByIndex,

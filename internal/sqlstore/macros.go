@@ -82,9 +82,13 @@ var macros = map[string]string{
 	"server-start": `''`,
 	// A table of Citus's coordinator, in a subquery that refers to a sharded one.
 	"unsharded": `ARG`,
-	// The same for inbox_parked and inbox_repair_keys, without the messages themselves.
-	"unsharded-parked":  `@inbox_parked`,
-	"unsharded-repairs": `@inbox_repair_keys`,
+	// True if the key of row i has a parked row w that meets ARG, and was parked before the key expired.
+	"parked-before-expiry": `exists (select 1 from @inbox_parked as w {force-index inbox_parked_message}
+    where w.tenant = i.tenant and w.consumer = i.consumer and w.message_key = i.message_key
+      and {filter w.parked_at < i.expires_at and ARG})`,
+	// True if a repair has planned the key of row i.
+	"in-repair": `exists (select 1 from @inbox_repair_keys as r {force-index primary}
+    where r.tenant = i.tenant and r.consumer = i.consumer and r.message_key = i.message_key)`,
 
 	// IN with a subquery that runs exactly once, as LIMIT with SKIP LOCKED requires.
 	"in":       `= any(array(ARG))`,
