@@ -120,8 +120,8 @@ func TestCitusCommands(t *testing.T) {
 		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages, "actions": TestActions,
 		"records": TestEveryActionLeavesOneRecord, "open calls": TestChangesWarnOfOpenCalls, "outbox bodies": TestOutboxBodiesCanBeSaved,
 		"states": TestStatesOfInstances, "forget near": TestForgetIsTruthful, "event id": TestShowFindsAWebhookByItsEventID,
-		"unfinished request": TestUnfinishedRequest,
-		"repair owes":        TestFailedRepairChangesNothing, "repair and erasure": TestRepairAndErasure, "repair of skips": TestDocumentedRepairOfSkippedMessages,
+		"unfinished request": TestUnfinishedRequest, "planned keys": TestPurgeSparesPlannedKeys,
+		"repair owes": TestFailedRepairChangesNothing, "repair and erasure": TestRepairAndErasure, "repair of skips": TestDocumentedRepairOfSkippedMessages,
 	} {
 		t.Run(name, test)
 	}
