@@ -1,10 +1,7 @@
 package main
 
 import (
-	"context"
 	"fmt"
-	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/credentials"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	kafkago "github.com/segmentio/kafka-go"
 
@@ -139,23 +135,11 @@ func wantLaneOfFlag(t *testing.T, source broker.Source, publish func(*broker.Mes
 	}
 }
 
-func TestLanesFlagOnSQSFIFO(t *testing.T) {
+func TestLanesFlagOnSQSFIFO(t *testing.T) { //nolint:paralleltest // newSQSServer sets the environment.
 	testenv.Slow(t)
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	t.Setenv("AWS_ACCESS_KEY_ID", "x")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "x")
-	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
-	client := awssqs.New(awssqs.Options{
-		HTTPClient: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
-		Region:     "elasticmq", BaseEndpoint: &address, Credentials: credentials.NewStaticCredentialsProvider("x", "x", ""),
-	})
-	name := fmt.Sprintf("ackafter-lanes-%x.fifo", rand.Uint64())
-	made, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: map[string]string{"FifoQueue": "true"}})
-	noError(t, err)
-	t.Cleanup(func() {
-		_, _ = client.DeleteQueue(context.WithoutCancel(t.Context()), &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl})
-	})
-	source, err := sqs.Open(t.Context(), name, &sqs.Config{Region: "elasticmq", Endpoint: address, WaitTime: time.Second, Logger: quiet()})
+	client := newSQSServer(t)
+	name, made := client.newQueue(t, map[string]string{"FifoQueue": "true"})
+	source, err := sqs.Open(t.Context(), name, &sqs.Config{Region: "elasticmq", Endpoint: client.address, WaitTime: time.Second, Logger: quiet()})
 	noError(t, err)
 	wantLaneOfFlag(t, source, func(m *broker.Message) {
 		_, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{

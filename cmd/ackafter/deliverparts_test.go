@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net/http"
 	"regexp"
 	"slices"
 	"sync"
@@ -14,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/credentials"
 	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
 	amqp "github.com/rabbitmq/amqp091-go"
 	kafkago "github.com/segmentio/kafka-go"
@@ -258,25 +256,15 @@ func TestDeliverFromStream(t *testing.T) {
 	l.wantExact(4)
 }
 
-func TestReportedLanesOfSQS(t *testing.T) {
+func TestReportedLanesOfSQS(t *testing.T) { //nolint:paralleltest // newSQSServer sets the environment.
 	testenv.Slow(t)
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	t.Setenv("AWS_ACCESS_KEY_ID", "x")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "x")
-	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
-	client := awssqs.New(awssqs.Options{
-		HTTPClient: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
-		Region:     "elasticmq", BaseEndpoint: &address, Credentials: credentials.NewStaticCredentialsProvider("x", "x", ""),
-	})
-	name := fmt.Sprintf("ackafter-lanes-%x.fifo", rand.Uint64())
-	made, err := client.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: map[string]string{"FifoQueue": "true"}})
-	noError(t, err)
-	defer func() { _, _ = client.DeleteQueue(t.Context(), &awssqs.DeleteQueueInput{QueueUrl: made.QueueUrl}) }()
-	_, err = client.SendMessage(t.Context(), &awssqs.SendMessageInput{
+	client := newSQSServer(t)
+	name, made := client.newQueue(t, map[string]string{"FifoQueue": "true"})
+	_, err := client.SendMessage(t.Context(), &awssqs.SendMessageInput{
 		QueueUrl: made.QueueUrl, MessageBody: new("{}"), MessageGroupId: new("a%/b"), MessageDeduplicationId: new("1"),
 	})
 	noError(t, err)
-	source, err := sqs.Open(t.Context(), name, &sqs.Config{Region: "elasticmq", Endpoint: address, WaitTime: time.Second, Logger: quiet()})
+	source, err := sqs.Open(t.Context(), name, &sqs.Config{Region: "elasticmq", Endpoint: client.address, WaitTime: time.Second, Logger: quiet()})
 	noError(t, err)
 	wantReportedLanes(t, source, 1)
 }

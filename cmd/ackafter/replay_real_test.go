@@ -171,7 +171,8 @@ func TestRealReplayOfRabbitMQ(t *testing.T) {
 // sqsServer is the test server of SQS. flags make a command use it.
 type sqsServer struct {
 	*awssqs.Client
-	flags []string
+	address string
+	flags   []string
 }
 
 func newSQSServer(t *testing.T) sqsServer {
@@ -182,7 +183,7 @@ func newSQSServer(t *testing.T) sqsServer {
 	address := testenv.Server(t, "ACKAFTER_TEST_SQS")
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	t.Cleanup(transport.CloseIdleConnections)
-	return sqsServer{flags: []string{"--sqs-endpoint", address, "--sqs-region", "elasticmq"}, Client: awssqs.New(awssqs.Options{
+	return sqsServer{address: address, flags: []string{"--sqs-endpoint", address, "--sqs-region", "elasticmq"}, Client: awssqs.New(awssqs.Options{
 		HTTPClient: &http.Client{Transport: transport},
 		Region:     "elasticmq", BaseEndpoint: &address, Credentials: credentials.NewStaticCredentialsProvider("x", "x", ""),
 	})}
@@ -191,6 +192,9 @@ func newSQSServer(t *testing.T) sqsServer {
 func (s sqsServer) newQueue(t *testing.T, attributes map[string]string) (name string, made *awssqs.CreateQueueOutput) {
 	t.Helper()
 	name = fmt.Sprintf("ackafter-replay-%d", time.Now().UnixNano())
+	if attributes["FifoQueue"] == "true" {
+		name += ".fifo"
+	}
 	made, err := s.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: &name, Attributes: attributes})
 	if err != nil {
 		t.Fatal(err)
