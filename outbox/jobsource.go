@@ -6,7 +6,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/adapter"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/relaylink"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sourcelink"
 )
@@ -275,15 +273,7 @@ func (s *jobSource) deliver(ctx context.Context, rows []driver.OutboxRecord) []*
 	deliveries := make([]*broker.Delivery, len(rows))
 	for i := range rows {
 		row := &rows[i]
-		sent := outgoing(row, &s.relay.cfg)
-		m := &broker.Message{ID: sent.ID, Source: row.Destination, Key: sent.Key, Headers: sent.Headers, Body: sent.Body, Time: sent.Time}
-		if row.Tenant != "" {
-			m.Headers = append(m.Headers, broker.Header{Name: relaylink.HeaderTenant, Value: []byte(row.Tenant)})
-		}
-		lane := ""
-		if !sent.Unordered {
-			lane = strconv.FormatInt(row.Lane, 16)
-		}
+		m, lane := jobMessage(row, &s.relay.cfg)
 		d := broker.NewDelivery(ctx, m, lane, s)
 		d.Recall = s.recall
 		d.Tag = row.OutboxEntry
