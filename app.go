@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxotel"
 	"github.com/ackafter/ackafter/internal/applink"
+	"github.com/ackafter/ackafter/internal/cron"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/schema/tables"
@@ -38,7 +39,7 @@ type Config struct {
 // App connects the consumers, HTTP endpoints and outbox destinations of one process, and runs them. Create it with New,
 // add the parts, and call Run. All methods may be called concurrently.
 //
-// A part is a consumer, a job, a webhook, an idempotency middleware or the outbox. The methods that add a part return
+// A part is a consumer, a job, a schedule, a webhook, an idempotency middleware or the outbox. The methods that add a part return
 // no error, and never return nil. Instead the App collects their configuration errors ("mistakes"), and Run reports
 // them all together.
 type App[Tx any] struct {
@@ -53,7 +54,8 @@ type App[Tx any] struct {
 	mistakes   []error            // the configuration errors that Run reports
 	outbox     *outbox.Outbox[Tx] // nil without destinations
 	publishers map[string]broker.Publisher
-	accepted   []string // the codes in the AcceptFindings of all parts
+	scheduler  *cron.Scheduler // nil before Run, and without schedules
+	accepted   []string        // the codes in the AcceptFindings of all parts
 	state      inbox.State
 	failure    error                   // what Run returns
 	fail       context.CancelCauseFunc // stops Run; nil before Run
@@ -62,7 +64,7 @@ type App[Tx any] struct {
 	notRunning sync.Once     // logs the first request that is rejected because Run was not called
 }
 
-// part is one component that the App runs: a consumer, a job, a webhook, a middleware or the outbox.
+// part is one component that the App runs: a consumer, a job, a schedule, a webhook, a middleware or the outbox.
 type part struct {
 	kind, name string
 	// These are nil if the part has a configuration error. Run calls each of the loops in a goroutine of its own.
@@ -82,12 +84,16 @@ type part struct {
 const (
 	kindConsumer   = "consumer"
 	kindJob        = "job"
+	kindSchedule   = "schedule"
 	kindWebhook    = "webhook"
 	kindMiddleware = "idempotent endpoint"
 	kindOutbox     = "outbox"
 )
 
 func (p *part) String() string { return fmt.Sprintf("%s %q", p.kind, p.name) }
+
+// runsJobs reports whether the outbox is the part's first source.
+func (p *part) runsJobs() bool { return p.kind == kindJob || p.kind == kindSchedule }
 
 // Health returns the part's health. It also reports sources that are still being opened, because the consumer does not
 // know of them yet.

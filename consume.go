@@ -66,8 +66,8 @@ func (a *App[Tx]) AlsoConsume(name string, open Opener) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p := a.find(name)
-	isUnknown := p == nil || p.kind == kindMiddleware
-	a.note(fmt.Sprintf("AlsoConsume %q", name), mistakeIf(isUnknown, "no consumer with this name was added before"), checkOpener(open))
+	isUnknown := p == nil || p.kind == kindMiddleware || p.kind == kindSchedule
+	a.note(fmt.Sprintf("AlsoConsume %q", name), mistakeIf(isUnknown, "no consumer with this name was added before"), a.checkOpener(open))
 	if !isUnknown {
 		p.loops = append(p.loops, a.consuming(p, open))
 	}
@@ -81,10 +81,13 @@ func (a *App[Tx]) addConsumer(name string, open Opener, uses tables.Use, c consu
 		p.health = c
 		p.loops = append(p.loops, a.consuming(p, open))
 	}
-	a.add(p, err, checkOpener(open))
+	a.add(p, err, a.checkOpener(open))
 }
 
-func checkOpener(open Opener) error { return mistakeIf(open == nil, "open: must not be nil") }
+// checkOpener rejects a nil Opener, except under a test harness, which never calls it.
+func (a *App[Tx]) checkOpener(open Opener) error {
+	return mistakeIf(open == nil && a.harness == nil, "open: must not be nil")
+}
 
 // consuming returns the loop that opens a source and runs p's consumer on it.
 func (a *App[Tx]) consuming(p *part, open Opener) func(ctx context.Context) error {

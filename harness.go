@@ -15,7 +15,7 @@ import (
 // unlessReplaced returns open, or under a test harness an Opener for the harness's source. A job's first source is the
 // outbox table, which is never replaced.
 func (a *App[Tx]) unlessReplaced(p *part, open Opener) Opener {
-	if isOwnSource := p.kind == kindJob && len(p.loops) == 0; a.harness == nil || isOwnSource {
+	if isOwnSource := p.runsJobs() && len(p.loops) == 0; a.harness == nil || isOwnSource {
 		return open
 	}
 	source := a.harness.Source(p.name)
@@ -36,12 +36,15 @@ func (a *App[Tx]) startHarness() {
 		if p.consumer != nil {
 			app.Runs += len(p.loops)
 		}
-		if p.kind == kindJob {
+		if p.runsJobs() {
 			app.Jobs[driver.JobDestination(p.name)] = p.name
 		}
 	}
 	if a.outbox != nil {
 		app.WakeOutbox = relaylink.Of(a.outbox).Wake
+	}
+	if a.scheduler != nil {
+		app.MakeSlots = a.scheduler.MakeSlots
 	}
 	a.harness.Starting(app)
 }

@@ -465,17 +465,27 @@ func TestJobRejectsBadInput(t *testing.T) {
 	}
 }
 
-func TestADelayWithoutAUnitIsReportedOnce(t *testing.T) {
+func TestADelayWithoutAUnitIsRejected(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	job := r.newApp().Job("expiry", note, nil)
-	for _, delay := range []time.Duration{-time.Second, 0, time.Millisecond, 900, 15} {
+	app := r.newApp()
+	job, events := app.Job("expiry", note, nil), app.Destination("events", brokerIsDown)
+	for _, delay := range []time.Duration{-time.Second, 0, time.Millisecond} {
 		r.after(job, "", delay.String(), delay, "due")
 	}
-	if got := strings.Count(r.logged(), "a number needs a unit"); got != 1 {
-		t.Errorf("%d warnings:\n%s", got, r.logged())
+	r.commit(func(tx *sql.Tx) error {
+		_, scheduled := events.ScheduleAfter(t.Context(), tx, 15, outbox.Message{})
+		for _, err := range []error{job.After(t.Context(), tx, "", "A1", 900, "early"), scheduled} {
+			r.has(fmt.Sprint(err), "a number needs a unit")
+			if !errors.Is(err, outbox.ErrInvalid) || inbox.IsPermanent(err) {
+				t.Errorf("not a retryable ErrInvalid: %v", err)
+			}
+		}
+		return nil
+	})
+	if n := r.count("inbox_scheduled"); n != 3 {
+		t.Errorf("%d timers, want 3", n)
 	}
-	r.has(r.logged(), "job=expiry delay=900ns")
 }
 
 func TestRunReportsTheMistakesOfJobs(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 
 // This file lets simulated time pass, from one due item to the next. The type Harness is declared in harness.go.
 
-// Advance lets time pass for timers, scheduled messages, retries, postponements, leases, timed pauses and the retention of
+// Advance lets time pass for schedules, timers, scheduled messages, retries, postponements, leases, timed pauses and the retention of
 // keys. It goes from one due time to the next, and waits at each as Wait does. So what a handler schedules meanwhile also
 // runs, if it is due within d. At the end it purges the expired keys. A negative d ends the test.
 //
-// It moves the times in the tables of ackafter back. time.Now, the database's clock, the times of messages and your own
+// It moves the clock of ackafter.Now forward, and the times in the tables of ackafter back. time.Now, the database's clock, the times of messages and your own
 // tables stay as they are.
 func (h *Harness) Advance(d time.Duration) {
 	h.t.Helper()
@@ -38,7 +38,7 @@ func (h *Harness) Advance(d time.Duration) {
 
 // untilNext returns the time until something is due, but at most limit. It is positive.
 func (h *Harness) untilNext(state *tables, limit time.Duration) time.Duration {
-	waits := []time.Duration{limit}
+	waits := []time.Duration{limit, state.untilSlot}
 	for _, row := range state.parked {
 		if row.state == driver.ParkedRetry {
 			waits = append(waits, state.untilRetry(row))

@@ -23,10 +23,10 @@
 //   - Every retry is parked, and inbox.Outage postpones its message by 5 s instead of pausing the consumer.
 //   - CircuitBreaker, RateLimit, Parking.CopyDead, Parking.DeadRetention and a webhook's RespondWithin are off.
 //   - A delay ends only by Advance, however slow the machine is. But timeouts follow the real clock, and so does the wait
-//     after a key function's Outage. The time of Schedule, a lease, a timed pause and a key's retention also get closer in
-//     real time, so test them with a margin.
-//   - The clocks do not move. At 18:00, a job that sets its next timer to time.Until(midnight) gets six hours each time, and
-//     runs four times in a day of Advance.
+//     after a key function's Outage. A lease, a timed pause and a key's retention also get closer in real time, so
+//     test them with a margin.
+//   - Only the clock of ackafter.Now moves. At 18:00, a job that sets its next timer to time.Until(midnight) gets six hours
+//     each time, and runs four times in a day of Advance.
 //   - Each due time takes several transactions. So advance a job that repeats every minute by minutes, and not by a month.
 //   - A job with AddOnly never runs, and the harness does not show it. Turn AddOnly off in the test.
 //   - A webhook's handler never sees the values of the request's context, because it lacks them when a stored event runs.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/applink"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/sqlstore"
@@ -62,7 +63,8 @@ func New[Tx any](t testing.TB, store inbox.Store[Tx], wire func(app *ackafter.Ap
 }
 
 // NewWithConfig creates an App on a migrated store, lets wire add its parts and mount its endpoints, and runs it until the
-// end of the test. It returns when the App has started and is idle. The openers that wire passes are never called.
+// end of the test. It returns when the App has started and is idle. The openers that wire passes are never called,
+// and may be nil.
 //
 // It ends the test if wire or App.Run returns an error. The Harness changes the times in the store's tables, so no other
 // test may use them meanwhile: it ends the test if another test runs a Harness on the same store. Close the pool with
@@ -94,7 +96,7 @@ func NewWithConfig[Tx any](t testing.TB, store inbox.Store[Tx], wire func(app *a
 		t.Fatalf("apptest: wire: %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
-	h.ctx = ctx
+	h.ctx = applink.WithClock(ctx, h.Now)
 	h.goroutines.Go(func() {
 		defer close(h.stopped)
 		h.runErr = app.Run(ctx)

@@ -21,6 +21,8 @@ import (
 // link connects the App to its Harness. The App calls it, from any goroutine, to get its configuration overrides and
 // its fake sources and publishers, and to report its progress. It is also a hook of every consumer and middleware.
 type link struct {
+	*clock
+
 	// changed gets a signal for each step of work, both before and after the App releases that work. So if the Harness
 	// finds no work, and no signal has arrived during its search, the App is really idle.
 	changed chan struct{}
@@ -30,6 +32,7 @@ type link struct {
 	paused   map[string]bool // the destinations that an operator has paused
 	handlers map[*string]bool
 	handled  []delivery // handled messages that the Harness has yet to deliver a second time
+	history  []delivery // all handled messages, for Repair
 	panics   []handlerPanic
 }
 
@@ -53,7 +56,7 @@ var (
 )
 
 func newLink() *link {
-	return &link{changed: make(chan struct{}, 1), handlers: map[*string]bool{}, parts: parts{
+	return &link{clock: newClock(), changed: make(chan struct{}, 1), handlers: map[*string]bool{}, parts: parts{
 		loops: map[string][]looplink.Loop{}, sources: map[string]*source{}, publishers: map[string]*publisher{}, keyHeaders: map[string]string{},
 	}}
 }
@@ -145,13 +148,14 @@ func (l *link) Changed() { primitives.Notify(l.changed) }
 
 func (l *link) OnBatch(context.Context, inbox.BatchEvent) { l.Changed() }
 
-// OnHandle records which handlers are running, so that the error after a timeout can name them.
-func (l *link) OnHandle(_ context.Context, e inbox.HandleEvent) (context.Context, func(error)) {
+// OnHandle records which handlers are running, so that the error after a timeout can name them. It also gives
+// each handler the test's clock.
+func (l *link) OnHandle(ctx context.Context, e inbox.HandleEvent) (context.Context, func(error)) {
 	text := fmt.Sprintf("the handler of %q runs for the key %q", e.Consumer, e.Messages[0].MessageKey)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.handlers[&text] = true
-	return nil, func(error) {
+	return applink.WithClock(ctx, l.Now), func(error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		delete(l.handlers, &text)

@@ -47,6 +47,7 @@ func (t *trip) except(outcomes ...inbox.Outcome) []delivery {
 
 func (l *link) OnOutcome(ctx context.Context, e inbox.OutcomeEvent) {
 	l.notePanic(messageKey{e.Consumer, e.Tenant, e.MessageKey}, e.Err)
+	l.remember(e)
 	if t := tripOf(ctx); t != nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/idempotency"
+	"github.com/ackafter/ackafter/internal/applink"
 	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/webhook"
 )
@@ -108,7 +109,7 @@ func (h *Harness) exchange(r *request) (_ *httptest.ResponseRecorder, err error)
 func (h *Harness) send(r *request) (*httptest.ResponseRecorder, *trip, error) {
 	limit, cancel := h.limited()
 	defer cancel()
-	ctx, trip := newTrip(r.original.Context())
+	ctx, trip := newTrip(applink.WithClock(r.original.Context(), h.Now))
 	trip.sign = r.sign
 	ctx, hangUp := context.WithCancel(ctx)
 	defer hangUp()

@@ -13,7 +13,7 @@ import (
 // shifted lists the time columns that Advance moves back to simulate the passing of time. TestEveryTimeColumnIsDecided
 // lists the other time columns, with the reasons for leaving them.
 var shifted = []struct{ table, columns string }{
-	{"inbox", "processed_at expires_at lease_until"},
+	{"inbox", "processed_at expires_at lease_until job_ran_at"},
 	{"inbox_actions", "acted_at expires_at"},
 	{"inbox_called_keys", "expires_at"},
 	{"inbox_horizons", "updated_at"},
@@ -33,7 +33,7 @@ var shifted = []struct{ table, columns string }{
 	{"inbox_steps", "started_at finished_at"},
 }
 
-// shift moves the stored times back by d, in one transaction. It leaves the special values that do not stand for a
+// shift moves the stored times back by d, in one transaction, and the test's clock forward. It leaves the special values that do not stand for a
 // time: the infinities, and the first second of 1970.
 func (h *Harness) shift(d time.Duration) error {
 	micros := (d + time.Microsecond - 1).Microseconds()
@@ -48,6 +48,7 @@ func (h *Harness) shift(d time.Duration) error {
 		}
 		updates = append(updates, sqlstore.Statement{SQL: `update @` + t.table + ` set ` + strings.Join(sets, ", "), Args: []any{micros}})
 	}
+	defer h.link.advance(micros)
 	ctx, cancel := h.limited()
 	defer cancel()
 	return h.write(ctx, "move the stored times", updates)

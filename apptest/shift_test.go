@@ -19,6 +19,7 @@ var unshifted = map[string]string{
 		"inbox_consumers.read_until inbox_consumers.reading_since",
 	"a frozen retry counts from it": "inbox_parked.updated_at",
 	"a repair's messages carry it":  "inbox.corrected_at inbox_repair_keys.corrected_at inbox_repair_keys.message_time inbox_repairs.planned_at",
+	"it follows the test's clock":   "inbox_schedules.started_at inbox_schedules.last_slot inbox_schedules.next_slot",
 	"only goose reads it":           "inbox_goose_version.tstamp",
 }
 

@@ -37,7 +37,10 @@ func (*appStore[Tx]) CatchUp(context.Context, string, time.Time) (time.Time, err
 
 // AddScheduled gives a delayed row a due time far in the future, so that only Advance can make it due; see frozen.go.
 func (s *appStore[Tx]) AddScheduled(ctx context.Context, tx Tx, row driver.OutboxRecord) error {
-	if row.DueAt.IsZero() && row.DueIn > 0 {
+	if !row.DueAt.IsZero() {
+		row.DueIn, row.DueAt = max(s.link.until(row.DueAt), 0), time.Time{}
+	}
+	if row.DueIn > 0 {
 		row.DueAt = frozenEpoch.Add(row.DueIn)
 	}
 	return s.Store.AddScheduled(ctx, tx, row)

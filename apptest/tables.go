@@ -19,6 +19,8 @@ type tables struct {
 	parked []parkedRow // the retries, waiting messages and dead letters, in the order of their ids
 	timers []timer     // for each destination, the earliest ordinary timer and the earliest frozen one (see frozen.go)
 	queued []string    // the destinations that have rows in the outbox
+
+	untilSlot time.Duration // until the next slot of a schedule; zero without schedules
 }
 
 type parkedRow struct {

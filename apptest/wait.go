@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // This file decides when the App has nothing left to do. The type Harness is declared in harness.go.
@@ -101,6 +102,12 @@ func (h *Harness) look(ctx context.Context) (_ *tables, busy []string, err error
 	if err := h.followPauses(ctx); err != nil {
 		return nil, nil, err
 	}
+	var untilSlot time.Duration
+	if makeSlots := h.link.parts.app.MakeSlots; makeSlots != nil {
+		if untilSlot, err = makeSlots(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
 	state, err := h.readTables(ctx)
 	if err == nil {
 		state, err = h.thaw(ctx, state)
@@ -108,6 +115,7 @@ func (h *Harness) look(ctx context.Context) (_ *tables, busy []string, err error
 	if err != nil {
 		return nil, nil, err
 	}
+	state.untilSlot = untilSlot
 	return state, slices.Concat(h.wakeForParked(state), h.wakeForOutbox(state), h.busyInMemory()), nil
 }
 

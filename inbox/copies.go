@@ -76,7 +76,8 @@ func newCopy(row *driver.ParkedRecord) *broker.Message {
 	c := &broker.Message{ID: m.ID, Key: m.Key, Body: m.Body, Time: m.Time, RetainFromNow: true}
 	c.Headers = make(broker.Headers, 0, len(m.Headers)+len(own))
 	for _, h := range m.Headers {
-		if !isCopyHeader(h.Name) {
+		// The key of a job's cause may hold the path of a request, which must not leave the service.
+		if !isCopyHeader(h.Name) && h.Name != driver.HeaderCauseKey {
 			c.Headers = append(c.Headers, h)
 		}
 	}

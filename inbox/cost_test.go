@@ -39,6 +39,7 @@ func (freeBatch) Park(context.Context, int, driver.Parked) error  { return nil }
 func (freeBatch) Commit(context.Context) error                    { return nil }
 func (freeBatch) Abort()                                          {}
 func (freeBatch) Sealed() bool                                    { return false }
+func (freeBatch) RanJob(int, *broker.Message)                     {}
 func (freeBatch) HandledWith(int, string)                         {}
 func (freeBatch) Skipped(int, string)                             {}
 func (freeBatch) Reopen(context.Context, int, driver.ReopenOptions) (driver.Reopened, error) {

@@ -30,7 +30,11 @@ type definition struct {
 	bulk    bool             // the handler takes several messages at once
 	leases  bool             // the store leases each key, as a pipeline does
 	harness looplink.Harness // nil outside of package apptest
+	// jobTenancy says whether a keyed job of App.Job has tenants. It is empty for any other consumer.
+	jobTenancy driver.Tenancy
 }
+
+func (def *definition) isKeyedJob() bool { return def.jobTenancy != "" }
 
 // define checks the arguments of New, and fills in the remaining fields.
 func (def *definition) define(cfg *Config) error {
@@ -39,6 +43,9 @@ func (def *definition) define(cfg *Config) error {
 	}
 	if err := driver.CheckConsumer(def.name); err != nil {
 		return err
+	}
+	if job, isJob := def.key.(driver.JobKey); isJob {
+		def.key, def.jobTenancy = job.Func, job.Tenancy
 	}
 	if primitives.IsNil(def.key) {
 		return errors.New("inbox: key function: must not be nil")

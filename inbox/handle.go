@@ -133,6 +133,9 @@ func (tx *transaction) succeeded(group []*task, messages []*Message, returned er
 		if takeBacks != "" {
 			tx.db.Notes().HandledWith(t.index, takeBacks)
 		}
+		if tx.engine.isKeyedJob() {
+			tx.db.Notes().RanJob(t.index, t.message)
+		}
 	}
 }
 

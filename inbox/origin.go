@@ -22,7 +22,7 @@ import (
 func (dv *deriver) origin(m *Message) (handling.Origin, bool) {
 	// of builds the result. kind names the data that identifies the event, and evidence has its values.
 	of := func(at time.Time, kind string, evidence ...string) (handling.Origin, bool) {
-		unique := kind != "event time" && kind != "id"
+		unique := kind != "event time" && kind != "id" && kind != "job"
 		parts := []string{m.Tenant, m.Consumer, dv.originKey(m, unique), millis(at), kind}
 		return handling.Origin{Time: at, Sum: handling.Sum(append(parts, evidence...)...)}, true
 	}
@@ -31,6 +31,11 @@ func (dv *deriver) origin(m *Message) (handling.Origin, bool) {
 	header := func(name string) string {
 		value, _ := d.Headers.Get(name)
 		return string(value)
+	}
+	// A keyed job may be added again after a restore, at another time and with another id. So only its key and its
+	// arguments identify it.
+	if dv.isKeyedJob() {
+		return of(time.Time{}, "job", fingerprint)
 	}
 	// The best evidence is the id that the sender's outbox has given the message.
 	upstream := header(handling.HeaderID)

@@ -16,6 +16,7 @@ func jobMessage(row *driver.OutboxRecord, cfg *Config) (m *broker.Message, lane 
 	if row.Tenant != "" {
 		m.Headers = append(m.Headers, broker.Header{Name: relaylink.HeaderTenant, Value: []byte(row.Tenant)})
 	}
+	m.Headers = append(m.Headers, driver.Cause{Consumer: row.Consumer, MessageKey: row.MessageKey}.Headers()...)
 	if !sent.Unordered {
 		lane = strconv.FormatInt(row.Lane, 16)
 	}

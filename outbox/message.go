@@ -23,7 +23,7 @@ const (
 	// HeaderCause is the key of the message or HTTP request that caused this one, shortened if it has
 	// more than 512 bytes. It is absent without a cause, and with Config.OmitCause. The path and
 	// query of a request are left out, because they can hold a secret.
-	HeaderCause = "ackafter-cause"
+	HeaderCause = handling.HeaderCause
 )
 
 // The errors of Outbox.Add for bad input. Test with errors.Is.
@@ -102,7 +102,8 @@ func tenantOf(named string, from handling.Cause) string {
 
 // ownHeaders returns a copy of m's headers, without those that the outbox replaces.
 func (m *Message) ownHeaders() broker.Headers {
-	own := handling.WithoutHeaders(m.Headers, HeaderID, HeaderCause, headerDeduplication, handling.HeaderRepaired, handling.HeaderResent)
+	own := handling.WithoutHeaders(m.Headers, HeaderID, HeaderCause, headerDeduplication, handling.HeaderRepaired, handling.HeaderResent,
+		driver.HeaderCauseConsumer, driver.HeaderCauseKey)
 	return slices.DeleteFunc(own, tracing.IsLink)
 }
 

@@ -345,7 +345,7 @@ func (f grantsFlags) uses() tables.Use {
 	case f.operator:
 		return tables.Operator
 	case f.outbox:
-		return tables.Service | tables.Outbox
+		return tables.Service | tables.Outbox | tables.Cron
 	}
 	return tables.Service
 }

@@ -304,7 +304,8 @@ func writeRepairs(w io.Writer, repairs []operations.Repair) {
 
 const repairPlanHelp = `Select keys of a consumer, find their messages in SOURCE, and store both as a plan. No key or
 message changes until "ackafter repair run". The plan replaces the consumer's last one, unless
-that has started and is not complete. "ackafter help replay" describes the sources.
+that has started and is not complete. "ackafter help replay" describes the sources. A job with a Key
+and a schedule need no SOURCE, because their keys keep the arguments.
 
 One of these selects the keys:
   --handled-from, --handled-to   those handled in a period, by the database's clock. Unless you
@@ -347,6 +348,7 @@ func (p *program) repairPlanCommand() *cobra.Command {
 		Short: "Select the keys of a repair, and store them with their messages",
 		Long:  repairPlanHelp,
 		Example: `  ackafter repair plan billing kafka:orders --take-back wrong-rate --handled-from 2026-12-30T09:00Z --handled-to 2026-12-30T14:00Z --where json:type=paid
+  ackafter repair plan invoice --take-back wrong-rate --handled-from 2026-12-01 --handled-to 2026-12-02
   ackafter repair plan ledger --conflicts --take-back corrected`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(command *cobra.Command, args []string) error {
@@ -389,7 +391,8 @@ func (p *program) repairPlanCommand() *cobra.Command {
 // check checks the command line, and fills the rest of the embedded request from it.
 func (f *repairPlanFlags) check(command *cobra.Command, args []string) (err error) {
 	names := []string{"CONSUMER", "SOURCE"}
-	if f.Conflicts {
+	hasSource := !f.Conflicts && len(args) != 1
+	if !hasSource {
 		names = names[:1]
 	}
 	if err := errors.Join(arguments(names...)(command, args), f.checkSelection(command)); err != nil {
@@ -397,7 +400,10 @@ func (f *repairPlanFlags) check(command *cobra.Command, args []string) (err erro
 	}
 	f.Consumer.Name = args[0]
 	var source replay.Endpoint
-	if !f.Conflicts {
+	if ofSource := changed(command, "from-time", "to-time", "from-offset", "to-offset", "lanes"); !hasSource && ofSource != "" {
+		return cli.Usagef("--%s needs a SOURCE", ofSource)
+	}
+	if hasSource {
 		if source, err = replay.ParseEndpoint("SOURCE", args[1], replay.OnKafka, replay.OnRabbitMQ, replay.InFile); err != nil {
 			return err
 		}

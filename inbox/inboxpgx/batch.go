@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/internal/sqlstore"
@@ -215,6 +216,9 @@ func (b *batch) Skipped(i int, reason string) { b.ledger.Skipped(i, reason) }
 
 // HandledWith implements driver.Batch.
 func (b *batch) HandledWith(i int, names string) { b.ledger.HandledWith(i, names) }
+
+// RanJob implements driver.BatchNotes.
+func (b *batch) RanJob(i int, m *broker.Message) { b.ledger.RanJob(i, m) }
 
 // endRun keeps or undoes the writes of a run whose handler has returned. ok says that the handler has succeeded.
 //

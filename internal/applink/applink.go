@@ -3,7 +3,9 @@
 package applink
 
 import (
+	"context"
 	"net/http"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/idempotency"
@@ -27,6 +29,9 @@ type Harness interface {
 	// Publisher returns the replacement of a destination's publisher.
 	Publisher(destination string) broker.Publisher
 
+	// Now returns the test's clock.
+	Now() time.Time
+
 	// Starting is called once, after App.Run has validated the App and before any part runs.
 	Starting(app App)
 }
@@ -39,6 +44,9 @@ type App struct {
 	Jobs map[string]string
 	// WakeOutbox makes the readers of the outbox look for due rows now. It does not block, and is nil without an outbox.
 	WakeOutbox func()
+	// MakeSlots adds the jobs of the slots that are due by the test's clock, and returns the time until the next slot. It is
+	// nil without schedules.
+	MakeSlots func(ctx context.Context) (untilNext time.Duration, err error)
 }
 
 // Handle is embedded in the store of an App under test.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"time"
+
+	"github.com/ackafter/ackafter/broker"
 )
 
 // The values of the argument ok of [Batch.Finish].
@@ -89,6 +91,10 @@ type BatchNotes interface {
 	// the writes of a wrong handler in a repair. names lists them, separated by spaces. Commit stores the list with the
 	// key.
 	HandledWith(i int, names string)
+
+	// RanJob records that entry i is a keyed job with the message m. Commit stores the job's arguments, lane, timer id and
+	// Cause with the key. The entry must have been finished with ok.
+	RanJob(i int, m *broker.Message)
 
 	// TxUnused reports that none of the finished handlers has sent a statement.
 	TxUnused() bool

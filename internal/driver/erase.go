@@ -14,6 +14,9 @@ type Eraser interface {
 	//
 	// It also discards the outbox messages and scheduled messages of r.OutboxFilter, so they are never
 	// published. It cannot stop a message that a relay has already read.
+	//
+	// It discards the failing and dead jobs that the key has caused, and erases the arguments of the keyed jobs that
+	// have run. Those jobs keep their own keys.
 	Erase(ctx context.Context, r EraseRequest) (Erased, error)
 }
 
@@ -64,14 +67,14 @@ func (r *EraseRequest) Validate() error {
 }
 
 // OutboxFilter selects the outbox messages that r erases: those of the tenant, or those that the key's handler has
-// added.
+// added, and the waiting jobs that have the key themselves.
 func (r *EraseRequest) OutboxFilter() OutboxFilter {
-	return OutboxFilter{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey, Prefix: r.Prefix}
+	return OutboxFilter{Tenant: r.Tenant, Consumer: r.Consumer, MessageKey: r.MessageKey, Prefix: r.Prefix, AlsoJobKey: true}
 }
 
 // Erased is the result of Eraser.Erase.
 type Erased struct {
-	Results int // erased results; zero with EraseRequest.Keys
+	Results int // keys whose result or job was erased; with EraseRequest.Keys, only the jobs that they have caused
 	Keys    int // deleted keys or, if there was none, other rows about them
 	Parked  int // erased parked messages
 	Outbox  int // deleted outbox messages

@@ -20,7 +20,7 @@ const OutboxBuckets = 16
 // OutboxWriter stores messages in the caller's transaction.
 type OutboxWriter[Tx any] interface {
 	// AddOutbox inserts rows in tx with ascending ids. It stores Tenant, Consumer, MessageKey,
-	// Destination, Lane, and the message's ID, Key, Headers and Body. The caller has validated
+	// Destination, Lane, JobKey, and the message's ID, Key, Headers and Body. The caller has validated
 	// them. The error wraps ErrNoSchema if the outbox table is missing.
 	AddOutbox(ctx context.Context, tx Tx, rows []OutboxRecord) error
 
@@ -123,6 +123,8 @@ type OutboxRecord struct {
 	Destination string
 	// Message has ID, Key, Headers and Body. Its Time is when the row was added.
 	Message broker.Message
+	// JobKey is the business key of a keyed job, or empty. A long key is returned in its stored form.
+	JobKey string
 
 	// Attempts is how often the broker rejected the message, and Error is its last reason.
 	Attempts int
@@ -225,6 +227,8 @@ type OutboxFilter struct {
 	Key
 	// Prefix applies to Key.MessageKey as in EraseRequest.
 	Prefix bool
+	// AlsoJobKey also selects the keyed jobs whose own name and key are Key.Consumer and Key.MessageKey.
+	AlsoJobKey bool
 	// Refused selects the messages that the broker has rejected at least once.
 	Refused bool
 	// Scheduled selects the rows that a ScheduleQueue has not moved yet, instead of the others. They have ids of

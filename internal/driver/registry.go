@@ -43,6 +43,8 @@ type BindingKind string
 const (
 	// BindsTenants: the name is WithTenants or WithoutTenants.
 	BindsTenants BindingKind = "tenants"
+	// BindsJobKey: the consumer is a keyed job, whose keys keep its arguments. The name is WithTenants or WithoutTenants.
+	BindsJobKey BindingKind = "job_key"
 	// BindsEndpoint: keys contain this webhook endpoint. An empty name stands for the paths of the requests.
 	BindsEndpoint BindingKind = "endpoint"
 	// BindsGroup and BindsQueue: a consumer owns this Kafka group or this queue.

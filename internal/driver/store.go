@@ -88,6 +88,9 @@ type Tables interface {
 
 	// LaneHolds returns the part of the store that finds and releases held rows, see [HeldRow].
 	LaneHolds() LaneHolds
+
+	// Schedules returns the part of the store that keeps the schedules of App.Cron.
+	Schedules() Schedules
 }
 
 // Database describes a store's database and pool. Its methods send no query.

@@ -12,6 +12,9 @@ import (
 // HeaderID is the header in which the outbox sends a message's id.
 const HeaderID = "ackafter-id"
 
+// HeaderCause is the header in which the outbox sends the key of the message that has caused another.
+const HeaderCause = "ackafter-cause"
+
 // HeaderRepaired marks the messages of a repair, in which an operator runs handled keys again. Its value is the time of
 // the repair's plan, in RFC 3339. The outbox passes it on to the messages that their handlers add. It is a stored
 // format.

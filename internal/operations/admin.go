@@ -42,7 +42,7 @@ type Config struct {
 type Admin struct {
 	store   driver.Tables
 	pool    sqlstore.DB // the store's connection pool
-	db      *sql.DB     // for the queries that the store does not offer
+	db      *sql.DB     // for the queries that the store does not offer; nil after ForRepairs
 	dialect dialect.Dialect
 	cfg     Config
 	// user and note are the arguments of As.
@@ -57,6 +57,14 @@ func New[Tx any](store inbox.Store[Tx], db *sql.DB, cfg *Config) (*Admin, error)
 	case db == nil:
 		return nil, errors.New("inboxadmin: db: must not be nil")
 	}
+	return newAdmin(store, db, cfg)
+}
+
+// ForRepairs returns an Admin that uses only the store's own pool. It can plan and run repairs, but some other methods need
+// the database of New.
+func ForRepairs(store driver.Tables) (*Admin, error) { return newAdmin(store, nil, nil) }
+
+func newAdmin(store driver.Tables, db *sql.DB, cfg *Config) (*Admin, error) {
 	pool, _ := store.SQLPool().(sqlstore.DB) // It never has another type.
 	a := &Admin{store: store, pool: pool, db: db, user: programUser()}
 	if cfg != nil {

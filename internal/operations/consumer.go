@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/cron"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
@@ -105,6 +107,12 @@ func (a *Admin) HasTenants(ctx context.Context, consumer string) (bool, error) {
 	return a.store.FindKey(ctx, consumer, driver.WithTenants, func(driver.StoredKey) bool { return true })
 }
 
+// IsKeyedJob reports whether a consumer has run as a job with a Key, or as a schedule.
+func (a *Admin) IsKeyedJob(ctx context.Context, name string) (bool, error) {
+	bindings, err := a.store.Bindings(ctx, driver.Registrant{Consumer: name})
+	return slices.ContainsFunc(bindings, func(b driver.StoredBinding) bool { return b.Kind == driver.BindsJobKey }), err
+}
+
 // RetireConsumer implements inboxadmin.Admin.RetireConsumer.
 func (a *Admin) RetireConsumer(ctx context.Context, name string) (changed bool, err error) {
 	if changed, err = a.retire(ctx, name); err != nil {
@@ -119,8 +127,8 @@ type inUseError string
 func (e inUseError) Error() string        { return string(e) }
 func (e inUseError) Is(target error) bool { return target == inbox.ErrInFlight }
 
-// retire marks a consumer as no longer used. It deletes the consumer's heartbeats, its progress, and its bindings (the
-// records of which groups and queues it owns). It fails while the consumer has a live instance or pending messages.
+// retire marks a consumer as no longer used. It deletes the consumer's heartbeats, its progress, its schedule, and its
+// bindings (the records of which groups and queues it owns). It fails while the consumer has a live instance or pending messages.
 // changed is false if the consumer was already retired.
 func (a *Admin) retire(ctx context.Context, name string) (changed bool, err error) {
 	if err := a.requireConsumer(ctx, name); err != nil {
@@ -151,6 +159,11 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 		{SQL: `update @inbox_consumers set last_seen_at = $2, caught_up_at = null where consumer = $1`, Args: []any{name, driver.RetiredAt}},
 		{SQL: `delete from @inbox_instances where consumer = $1`, Args: args},
 		{SQL: `delete from @inbox_bindings where consumer = $1 and kind in ($2, $3)`, Args: []any{name, string(driver.BindsGroup), string(driver.BindsQueue)}},
+	}
+	if definition, err := a.store.KeyDefinition(ctx, name); err != nil {
+		return false, err
+	} else if definition == cron.Key.Definition() {
+		writes = append(writes, statement(`delete from @inbox_schedules where name = $1`, name))
 	}
 	action := PastAction{Action: "retire", Consumer: name}
 	return a.writeAction(ctx, &action, func(run sqlstore.Runner) (bool, error) { return true, run(ctx, writes...) })

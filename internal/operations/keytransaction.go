@@ -103,12 +103,12 @@ func (t *keyTransaction) write(ctx context.Context, templates ...string) {
 	}
 }
 
-// change runs an update or a delete whose Where may have :name arguments, except in a dry run.
+// change runs an update or a delete whose Where and Set may have :name arguments, except in a dry run.
 func (t *keyTransaction) change(ctx context.Context, c sqlstore.Change) {
 	if t.err == nil && !t.dryRun {
-		where := t.bind(c.Where)
-		c.Where = where.SQL
-		t.err = t.send(ctx, c.With(where.Args...))
+		both := t.bind(c.Where + ";" + c.Set) // They share their arguments.
+		c.Where, c.Set, _ = strings.CutLast(both.SQL, ";")
+		t.err = t.send(ctx, c.With(both.Args...))
 	}
 }
 

@@ -39,6 +39,9 @@ func (a *Admin) read(ctx context.Context, queries ...sqlstore.Statement) error {
 
 // run runs queries, and returns the database's error unchanged.
 func (a *Admin) run(ctx context.Context, statements ...sqlstore.Statement) error {
+	if a.db == nil {
+		return a.pool.Read(ctx, statements...)
+	}
 	return a.dialect.Read(ctx, a.db, statements...)
 }
 

@@ -309,6 +309,9 @@ func (r *rename) moveMessages(ctx context.Context) {
 	for _, table := range outboxTables {
 		r.write(ctx, `update @`+table+` as o set consumer = :to`+r.where())
 	}
+	for _, table := range []string{"inbox_parked", "inbox"} { // the jobs that the consumer has caused
+		r.change(ctx, sqlstore.Change{Table: table, As: "o", Set: `cause_consumer = :to`, Where: `o.cause_consumer = :from and :tenant in ('', o.tenant)`})
+	}
 }
 
 // moveCalledKeys gives the new name the hashes of the keys that have made external calls. A hash does not show its tenant, so

@@ -2,6 +2,7 @@ package operations
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -53,6 +54,8 @@ type PlannedMessage struct {
 	WasUndone bool
 	// Overtaken means that a later message of the same lane (ordering group) has run, or may have.
 	Overtaken bool
+	// RanAt is set for a job that its key has kept. Such jobs are found in any order, and run in the order of this time.
+	RanAt time.Time
 	// Correction is set if Message comes from a conflict.
 	Correction *Correction
 }
@@ -229,17 +232,34 @@ func (d *RepairDraft) Add(ctx context.Context, planned []PlannedMessage, sum *Wo
 		if c := p.Correction; c != nil {
 			conflictIDs, correctedAt = new(sqlstore.IDList(c.rows)), sqlstore.Micros(c.At)
 		}
-		// The place is padded with zeros, so that it sorts as bytes. The column take_back gets sqlstore.NeedsRelease, a
-		// name that no take-back has, which keeps processes of release 0.9.0 from running the key.
+		// The column take_back gets sqlstore.NeedsRelease, a name that no take-back has, which keeps processes of release
+		// 0.9.0 from running the key.
 		updates = append(updates, statement(`update @inbox_repair_keys set place = $4, handled_at = {time $5}, take_back = $6, has_write = $7,
   message_id = $8, source = $9, position = $10, message_time = {time $11}, broker_key = $12, headers = $13, body = $14, lane = $15, lane_hash = $16,
   overtaken = $17, unsent_ids = $18, conflict_ids = $19, corrected_at = {time $20}, was_undone = $21 where `+isPlannedKey+` {replan}`,
-			p.Tenant, d.repair.Consumer, p.MessageKey, fmt.Appendf(nil, "%012d", d.added), sqlstore.Micros(p.HandledAt), sqlstore.NeedsRelease, p.HasWrite,
+			p.Tenant, d.repair.Consumer, p.MessageKey, d.place(p), sqlstore.Micros(p.HandledAt), sqlstore.NeedsRelease, p.HasWrite,
 			sqlstore.Text(m.ID), sqlstore.Text(m.Source), sqlstore.Position(m.Position), sqlstore.Micros(sqlstore.PortableTime(m.Time)),
 			m.Key, column.EncodeHeaders(m.Headers), m.Body, column.Lane(p.Lane), d.laneHash(p.Lane), p.Overtaken,
 			scheduledIDs, conflictIDs, correctedAt, p.WasUndone))
 	}
 	return d.write(ctx, updates...)
+}
+
+// place returns the place of the key that is being added. Places sort as bytes, and have at most 16.
+func (d *RepairDraft) place(p *PlannedMessage) []byte {
+	if p.RanAt.IsZero() {
+		return fmt.Appendf(nil, "%012d", d.added)
+	}
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(p.RanAt.UnixMicro())), uint64(d.added))
+}
+
+// KeptJobs returns the job that each of the keys keeps, in their order.
+func (d *RepairDraft) KeptJobs(ctx context.Context, keys []PlannedKey) ([]sqlstore.KeptJob, error) {
+	stored := make([]sqlstore.Key, len(keys))
+	for i := range keys {
+		stored[i] = sqlstore.Key{Tenant: keys[i].Tenant, Consumer: d.repair.Consumer, MessageKey: keys[i].MessageKey}
+	}
+	return sqlstore.ReadKeptJobs(ctx, d.admin.read, stored)
 }
 
 // marked returns a copy of m with the headers of a replay and the repair's time. It removes the header that marks a

@@ -49,6 +49,8 @@ type Config struct {
 	// Module is process.Module, or empty for a part that sends no heartbeats.
 	Module     string
 	HasTenants bool
+	// JobTenancy says whether a keyed job has tenants. It is empty for any other part.
+	JobTenancy driver.Tenancy
 	// ServesRequests is true for a middleware.
 	ServesRequests bool
 	// KeyParts is the number of escaped components of a key. It is zero if the key function escapes nothing.
@@ -279,6 +281,9 @@ func (p *Part) ownBindings() set {
 		return nil
 	}
 	own := slices.Concat(p.endpoints(), set{ofTenants(p.cfg.HasTenants)}, p.moduleBindings())
+	if p.cfg.JobTenancy != "" {
+		own = append(own, driver.Binding{Kind: driver.BindsJobKey, Name: string(p.cfg.JobTenancy)})
+	}
 	for _, name := range p.cfg.Changes.Beside {
 		own = append(own, newBindings(driver.BindsBeside, name)...)
 	}

@@ -57,7 +57,7 @@ func (a *application) checkBindings() error {
 			err = a.checkTarget(b)
 		// The name has used this binding before, on the same broker.
 		case used.meets(a.wanted.named(b), same):
-		case b.Kind == driver.BindsTenants:
+		case b.Kind == driver.BindsTenants, b.Kind == driver.BindsJobKey:
 			err = a.checkTenants(b)
 		case b.Kind == driver.BindsEventID:
 			err = a.checkEventID(b)
@@ -73,7 +73,7 @@ func (a *application) checkBindings() error {
 
 // checkTenants rejects an undeclared change between keys with and without a tenant.
 func (a *application) checkTenants(b driver.Binding) error {
-	if len(a.own.stored.of(driver.BindsTenants)) == 0 || a.cfg.Changes.Keys {
+	if len(a.own.stored.of(b.Kind)) == 0 || a.cfg.Changes.Keys {
 		return nil
 	}
 	return a.otherTenants(driver.Tenancy(b.Name))
@@ -84,6 +84,10 @@ func (a *application) checkTenants(b driver.Binding) error {
 func (a *application) otherTenants(now driver.Tenancy) error {
 	stored, remedy := "with", "set Config.Tenant as before"
 	switch {
+	case now == driver.WithTenants && a.cfg.JobTenancy != "":
+		stored, remedy = "without", "set no JobConfig.Tenant"
+	case a.cfg.JobTenancy != "":
+		remedy = "set JobConfig.Tenant as before"
 	case now == driver.WithTenants && a.cfg.ServesRequests:
 		stored, remedy = "without", "set no Config.Tenant, or in an App pass ackafter.SharedKeys as the caller"
 	case now == driver.WithTenants:

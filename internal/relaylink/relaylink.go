@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // HeaderTenant is the header that carries the tenant of a job's message.
@@ -24,8 +25,14 @@ type Outbox[Tx any] interface {
 	// CancelIn cancels a scheduled message like Cancel of package outbox, but only within one destination.
 	CancelIn(ctx context.Context, tx Tx, destination, tenant, id string) (bool, error)
 
-	// AddJob stores a job in tx. Its errors are those of Outbox.Add.
-	AddJob(ctx context.Context, tx Tx, job Job) error
+	// AddJobs stores jobs of one destination in tx, or none of them. Its errors are those of Outbox.Add.
+	AddJobs(ctx context.Context, tx Tx, jobs []Job) error
+
+	// SetTimer stores a job that is due later. Its errors are those of Outbox.ScheduleAfter.
+	SetTimer(ctx context.Context, tx Tx, job Job, timer Timer) error
+
+	// JobRow returns the row for a job that no handler has caused, without storing it.
+	JobRow(job Job) (driver.OutboxRecord, error)
 
 	// CancelTimer deletes a timer that is not due, and reports whether there was one.
 	CancelTimer(ctx context.Context, tx Tx, destination, tenant, id string) (bool, error)
@@ -42,14 +49,18 @@ type Job struct {
 	// Lane is an ordering group: the jobs of a tenant with the same Lane run in order. Empty: no order.
 	Lane string
 	Body []byte
-	// Timer is nil for a job that is due at once.
-	Timer *Timer
+	// Key is the business key of a keyed job, or empty.
+	Key string
+	// Tenant is nil unless the job's arguments say what its tenant is.
+	Tenant *string
 }
 
 // Timer says when a job is due, and under which name it can be replaced and canceled.
 type Timer struct {
 	Tenant, ID string
-	Delay      time.Duration
+	// At is the time at which the job is due. If it is nil, the job is due after Delay.
+	At    *time.Time
+	Delay time.Duration
 }
 
 // Handle is embedded in an outbox.

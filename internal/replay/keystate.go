@@ -26,6 +26,7 @@ const (
 	duplicate    keyReason = "duplicate"
 	corrected    keyReason = "corrected"
 	outdated     keyReason = "outdated"
+	noArguments  keyReason = "no_arguments"
 	notInSource  keyReason = "not_in_source"
 )
 
@@ -42,6 +43,7 @@ var keyReasonMeanings = map[keyReason]string{
 	duplicate:    "its original has arrived since, with the same body: discard this dead letter",
 	corrected:    "an operator has corrected the body, and the source has only the original",
 	outdated:     "a later correction has already run: discard this conflict",
+	noArguments:  "the key keeps no arguments: they were erased, or the job had no Key when it ran",
 	notInSource:  "the message was not found in this source and range, or has another body there",
 }
 

@@ -17,7 +17,7 @@ import (
 // RepairRequest asks to plan a repair, which runs handled keys again. At most one of HandledFrom, KeysPath, Undone and
 // Conflicts selects the keys. If none is set, the plan takes the keys of all selected messages.
 type RepairRequest struct {
-	// PlanRequest says where the messages are. Conflicts needs no Selection.
+	// PlanRequest says where the messages are. Conflicts and a keyed job need no source.
 	PlanRequest
 	Lanes Lanes
 	// TakeBack names the function that reverses the wrong writes (see inbox.TakeBack), and may be empty. Reverted means
@@ -78,6 +78,8 @@ func (e *Engine) PlanRepair(ctx context.Context, request *RepairRequest) (_ *Rep
 	repair := operations.Repair{Consumer: consumer, TakeBack: request.TakeBack, Source: request.Selection.Source.Text}
 	if request.Conflicts {
 		repair.Source = "its conflicts"
+	} else if request.readsKeptJobs() {
+		repair.Source = "its keys"
 	}
 	p.plan = RepairPlan{Repair: repair, Workers: map[string]int64{}, LeftOut: KeyGroups{}, Notes: display.Notes{}}
 	if p.model, err = p.Consumer.readModel(ctx, e, admin); err != nil {
@@ -106,16 +108,9 @@ func (e *Engine) PlanRepair(ctx context.Context, request *RepairRequest) (_ *Rep
 	return &p.plan, cli.NotFound("there is nothing to repair")
 }
 
-// checkTakeBack rejects a plan that could never run. It also rejects a plan whose period has not ended while a process
-// still lacks the take-back, because that process will handle more keys wrongly.
+// checkTakeBack rejects a plan whose period has not ended while a process still lacks the take-back, because that process
+// will handle more keys wrongly.
 func (p *repairPlanner) checkTakeBack() error {
-	isJob := func(i driver.Instance) bool {
-		return slices.Contains(i.Endpoints, driver.JobDestination(p.Consumer.Name))
-	}
-	if p.TakeBack != "" && slices.ContainsFunc(p.model.reports, isJob) {
-		return fmt.Errorf("%q is a job, whose handler cannot have a take-back: revert its writes and pass --reverted, "+
-			"or add a job that makes up the difference", p.Consumer.Name)
-	}
 	switch err := operations.CheckTakeBack(p.model.reports, p.TakeBack); {
 	case err == nil: // Every running process has the take-back.
 	case p.HandledTo.IsSet() && !p.HandledTo.At(p.Now).Before(p.Now): // The period has not ended.
@@ -130,6 +125,8 @@ func (p *repairPlanner) checkTakeBack() error {
 func (p *repairPlanner) fill(ctx context.Context) (err error) {
 	if p.Conflicts {
 		err = p.addCorrections(ctx)
+	} else if p.readsKeptJobs() {
+		err = p.addKeptJobs(ctx)
 	} else if err = p.propose(ctx); err == nil {
 		err = p.findMessages(ctx)
 	}
@@ -199,7 +196,8 @@ func (p *repairPlanner) whyLeftOut(c *candidate) keyReason {
 		return unfinished
 	case !c.hasRow() && s.Parked != "":
 		return parked
-	case WasCorrected(s) && !p.Conflicts:
+	// A keyed job's key keeps the corrected arguments.
+	case WasCorrected(s) && !p.Conflicts && !p.readsKeptJobs():
 		return corrected
 	// Nothing but the purge explains the missing row. Such a key is repaired only if the operator reverts its writes.
 	// A correction needs the key's row even then.

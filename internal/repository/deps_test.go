@@ -37,7 +37,7 @@ var (
 	})
 	storeLayer = slices.Concat(driverLayer, []string{"internal/schema/...", "internal/sqlstore/...", "migrations"})
 	inboxLayer = slices.Concat(driverLayer, []string{"inbox", "fingerprint", "internal/eventlist", "internal/failover", "internal/webhookfingerprint"})
-	adminLayer = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/...", "internal/operations"})
+	adminLayer = slices.Concat(inboxLayer, storeLayer, []string{"pipeline/...", "internal/cron", "internal/operations"})
 	appLayer   = slices.Concat(adminLayer, []string{"inbox/inboxadmin", "inbox/inboxui", "inbox/inboxotel", "idempotency", "outbox", "webhook", "eventtime", "internal/adapter", "internal/applink", "internal/relaylink"})
 )
 
@@ -73,7 +73,8 @@ var boundaries = []boundary{
 	{[]string{"migrations/..."}, []string{"internal/schema/ownership"}, "plain SQL for any tool"},
 	{sourceLayer, nil, "the sources share them, and know neither the inbox nor one another"},
 	{[]string{"internal/kafka/..."}, sourceLayer, "both Kafka sources share them"},
-	{[]string{"internal/relaylink"}, []string{"broker"}, "App and the outbox share it"},
+	{[]string{"internal/relaylink"}, driverLayer, "App and the outbox share it"},
+	{[]string{"internal/cron"}, driverLayer, "App and the operators' tools share it"},
 	{[]string{"internal/column", "internal/connbudget"}, []string{"broker", "internal/primitives"}, "the loop and the stores share them"},
 	{[]string{"internal/..."}, nil, "shared helpers know no broker"},
 	{[]string{"kafka/..."}, slices.Concat(sourceLayer, []string{"internal/kafka/..."}), adapterRule},
@@ -138,6 +139,11 @@ var licenses = []license{
 		foreign: []string{"golang.org/x/sync/semaphore"},
 		to:      []string{".", "apptest/...", "inbox/...", "idempotency/...", "outbox/...", "pipeline/...", "webhook/...", "internal/...", "kafka/...", "rabbitmq/..."},
 		why:     "locks whose wait a context can end; it needs only the standard library",
+	},
+	{
+		foreign: []string{"github.com/netresearch/go-cron"},
+		to:      []string{".", "apptest", "inbox/inboxadmin", "inbox/inboxui", "internal/cron", "internal/operations"},
+		why:     "the parser of a schedule's expression; it needs only the standard library",
 	},
 	{
 		foreign: []string{"golang.org/x/time/rate"},

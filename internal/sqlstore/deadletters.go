@@ -144,7 +144,7 @@ where state = 'waiting' and id {in select (select p.id from @inbox_parked as p
 
 	// dropMessage has the assignments that every discarded row gets. They erase the message, take the row out of its
 	// lane, and cancel its next attempt, its pending copy and its lease.
-	dropMessage = `body = null, headers = null, broker_key = null,
+	dropMessage = `body = null, headers = null, broker_key = null, cause_consumer = null, cause_key = null,
   lane = {empty}, next_attempt_at = null, copy_at = null, lease_until = null, dead_at = {now}, updated_at = {now}`
 )
 

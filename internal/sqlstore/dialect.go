@@ -191,6 +191,7 @@ const (
 	LeaseBuckets                          // leases parts of an outbox destination for a relay
 	LockScheduled                         // locks the scheduled messages that are due
 	SetTimer                              // adds or replaces a timer; Statement.Change holds the UPDATE for one that exists
+	CancelTimer                           // deletes a timer that is not due; it is a Change
 	SetPlanner                            // changes planner settings; DB.Read runs the next queries in the same transaction
 )
 

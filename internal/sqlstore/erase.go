@@ -32,10 +32,15 @@ const (
 
 	// These are true if a key, a pipeline step or a record of an operator's action holds something to erase.
 	// actionHasKey replaces actionHasData when keys are deleted too.
-	keyHasData    = `(i.result is not null or i.result_meta is not null)`
+	keyHasData    = `(i.result is not null or i.result_meta is not null or i.job_args is not null)`
 	stepHasData   = `(s.request is not null or s.result is not null or s.error <> '')`
 	actionHasData = `(error <> '' or original is not null)`
 	actionHasKey  = `(message_key <> '' or error <> '')`
+
+	// These assignments erase that data.
+	dropData       = `result = null, result_meta = null, ` + dropJob
+	dropStepData   = `request = null, result = null, error = ''`
+	dropActionData = `error = '', original = null`
 
 	// IsOpenCall is true if a step is a call whose outcome is unknown.
 	IsOpenCall = `status = 'started' and kind = 'call'`
@@ -143,8 +148,8 @@ func countOutbox(ctx context.Context, run Runner, f *driver.OutboxFilter) (n int
 // outboxFilters returns the filters for scheduled messages and for the outbox, in that order. A relay moves rows from
 // the first table to the second, so this order finds a row that is moved meanwhile.
 func (e *erasure) outboxFilters() []*driver.OutboxFilter {
-	scheduled := e.OutboxFilter()
 	due := e.OutboxFilter()
+	scheduled := due
 	scheduled.Scheduled = true
 	return []*driver.OutboxFilter{&scheduled, &due}
 }
@@ -215,7 +220,11 @@ func (d *Dialect) CountErasable(ctx context.Context, run Runner, r *driver.Erase
 			return found, err
 		}
 	}
-	err = run(ctx, e.countActions(&found.Actions))
+	if err := run(ctx, e.countActions(&found.Actions)); err != nil {
+		return found, err
+	}
+	jobs, err := d.countCausedJobs(ctx, run, e)
+	addErased(&found, jobs)
 	return found, err
 }
 
@@ -276,6 +285,9 @@ func Erase(ctx context.Context, db DB, r *driver.EraseRequest, record RecordEras
 			}
 		}
 		if err := s.eraseOutbox(ctx, whole, &done); err != nil {
+			return err
+		}
+		if err := s.eraseCausedJobs(ctx, whole, &done); err != nil {
 			return err
 		}
 		return s.eraseActions(ctx, whole, &done)
@@ -437,7 +449,7 @@ func (s *eraser) eraseOutbox(ctx context.Context, e *erasure, done *driver.Erase
 func (s *eraser) eraseActions(ctx context.Context, e *erasure, done *driver.Erased) error {
 	var found int
 	err := s.db.Read(ctx, e.countActions(&found))
-	change := `update @inbox_actions set error = '', original = null where `
+	change := `update @inbox_actions set ` + dropActionData + ` where `
 	if e.Keys {
 		change = `delete from @inbox_actions where `
 	}
@@ -490,7 +502,12 @@ func (s *eraser) eraseMarkers(ctx context.Context, e *erasure, _ *driver.Erased)
 
 // selects reports whether the request's prefix covers a key, whose row is then erased and counted like any other.
 func (e *erasure) selects(key string) bool {
-	return e.Prefix && strings.HasPrefix(key+"|", strings.TrimSuffix(e.MessageKey, "|")+"|")
+	return e.Prefix && hasParts(key, e.MessageKey)
+}
+
+// hasParts reports whether a key begins with the whole parts of prefix, as "A1|paid" does with "A1".
+func hasParts(key, prefix string) bool {
+	return strings.HasPrefix(key+"|", strings.TrimSuffix(prefix, "|")+"|")
 }
 
 // changeKeys returns the statement that applies the assignments in set to up to e.Limit rows of inbox. If set is empty,
@@ -504,8 +521,8 @@ func (e *erasure) changeKeys(set string) Statement {
 // eraseResults erases the results of keys, the data of their steps, and the lanes of discarded rows.
 func (s *eraser) eraseResults(ctx context.Context, e *erasure, done *driver.Erased) error {
 	err := s.commit(ctx, done, func(run Runner, n *driver.Erased, _ *int) error {
-		return run(ctx, e.changeKeys(`result = null, result_meta = null`).Count(&n.Results),
-			statement(`update @inbox_steps as s set request = null, result = null, error = '' where `+e.steps, e.where.args...).Count(&n.Steps))
+		return run(ctx, e.changeKeys(dropData).Count(&n.Results),
+			statement(`update @inbox_steps as s set `+dropStepData+` where `+e.steps, e.where.args...).Count(&n.Steps))
 	})
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
 )
@@ -25,6 +26,7 @@ type Ledger struct {
 	broken  error // why the batch cannot commit
 
 	notes   keyNotes        // what Skipped and HandledWith store with the keys
+	jobs    []Statement     // what RanJob stores with the keys
 	untried []driver.Parked // new parked rows that are written with the commit, see ParkAtCommit
 	waiting []lane          // the lanes in which a message was parked behind an earlier one
 
@@ -145,6 +147,11 @@ func (l *Ledger) Skipped(i int, reason string) { l.notes.skipped(ClaimKey(l.Clai
 
 // HandledWith implements driver.BatchNotes.HandledWith.
 func (l *Ledger) HandledWith(i int, names string) { l.notes.handledWith(ClaimKey(l.Claim(i)), names) }
+
+// RanJob implements driver.BatchNotes.RanJob.
+func (l *Ledger) RanJob(i int, m *broker.Message) {
+	l.jobs = append(l.jobs, keepJob(l.Claim(i), m, len(l.jobs)))
+}
 
 // ParkAtCommit records that the message of entry i is parked, but leaves the insert of its row until the commit, when
 // Plan.Untried lists it. p must be a new row for a message that has not run, see IsUntried.

@@ -22,61 +22,68 @@ import (
 // {read-by-index} only guide the planner. {filter X} is the condition X, for which PostgreSQL then uses no index.
 // {route} adds a condition that only Citus needs.
 
-// insertChunk is the number of rows in a multi-row INSERT. All other rows are inserted one by one. With only two
-// statement texts, the connections' caches of prepared statements stay small.
-const insertChunk = 32
+// chunkSizes are the numbers of rows that an INSERT can have, the largest first. With so few statement texts, the connections'
+// caches of prepared statements stay small.
+var chunkSizes = []int{64, 16, 4, 1}
 
 // maxChunkBytes limits the keys, headers and bodies in a multi-row INSERT. MySQL rejects a statement that exceeds
 // max_allowed_packet, and a driver that interpolates arguments can double their size.
 const maxChunkBytes = 1 << 20
 
 // insertedColumns are the columns of a new row. insertedArgs returns the values for all of them except created_at.
-const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, created_at`
+const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, job_key, created_at`
 
-func insertedArgs(r *driver.OutboxRecord, storedKey string) []any {
+// insertedArgs returns the values of a row whose keys are in their stored form.
+func insertedArgs(r *driver.OutboxRecord) []any {
 	m := &r.Message
-	return []any{r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body, r.Consumer, storedKey}
+	return []any{r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body, r.Consumer, r.MessageKey, r.JobKey}
 }
 
-// outboxInsert holds the two texts of an INSERT into the outbox: for one row, and for insertChunk rows.
-type outboxInsert struct{ row, chunk string }
+// addedArgs is insertedArgs for a row that has its keys in full.
+func addedArgs(r *driver.OutboxRecord) []any {
+	stored := *r
+	stored.MessageKey, stored.JobKey = column.Key(r.MessageKey), column.Key(r.JobKey)
+	return insertedArgs(&stored)
+}
+
+// outboxInsert holds the texts of an INSERT into the outbox, by their number of rows.
+type outboxInsert map[int]string
 
 var (
 	// insertAdded is for new messages. insertMoved is for scheduled messages that have become due, and takes their
 	// created_at as an argument.
-	insertAdded = newOutboxInsert(`($, $, $, $, $, $, $, $, $, {now})`)
-	insertMoved = newOutboxInsert(`($, $, $, $, $, $, $, $, $, {time $})`)
+	insertAdded = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, {now})`)
+	insertMoved = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, {time $})`)
 )
 
-// newOutboxInsert builds both texts from the VALUES tuple of one row. It numbers each $ in the tuple.
+// newOutboxInsert builds the texts from the VALUES tuple of one row. It numbers each $ in the tuple.
 func newOutboxInsert(tuple string) outboxInsert {
-	text := func(rows int) string {
+	texts := outboxInsert{}
+	for _, rows := range chunkSizes {
 		parts := strings.Split(strings.Join(slices.Repeat([]string{tuple}, rows), ", "), "$")
 		for i := 1; i < len(parts); i++ {
 			parts[i] = strconv.Itoa(i) + parts[i]
 		}
-		return `insert into @inbox_outbox (` + insertedColumns + ")\nvalues " + strings.Join(parts, "$")
+		texts[rows] = `insert into @inbox_outbox (` + insertedColumns + ")\nvalues " + strings.Join(parts, "$")
 	}
-	return outboxInsert{text(1), text(insertChunk)}
+	return texts
 }
 
-// statements returns the inserts for rows, in their order. A full chunk within maxChunkBytes gets one statement, and
-// every other row its own. args returns the values of one row.
+// statements returns the inserts for rows, in their order. Each takes the largest chunk that stays within maxChunkBytes, or
+// else one row. args returns the values of one row.
 func (in outboxInsert) statements(rows []driver.OutboxRecord, args func(*driver.OutboxRecord) []any) (all []Statement) {
-	for chunk := range slices.Chunk(rows, insertChunk) {
-		tuples := make([][]any, len(chunk))
-		size := 0
-		for i := range chunk {
-			tuples[i] = args(&chunk[i])
-			size += sizeOfBytes(tuples[i])
-		}
-		if len(chunk) == insertChunk && size <= maxChunkBytes {
-			all = append(all, statement(in.chunk, slices.Concat(tuples...)...))
-			continue
-		}
-		for _, tuple := range tuples {
-			all = append(all, statement(in.row, tuple...))
-		}
+	tuples := make([][]any, len(rows))
+	bytesBefore := make([]int, len(rows)+1)
+	for i := range rows {
+		tuples[i] = args(&rows[i])
+		bytesBefore[i+1] = bytesBefore[i] + sizeOfBytes(tuples[i])
+	}
+	for first := 0; first < len(rows); {
+		size := chunkSizes[slices.IndexFunc(chunkSizes, func(n int) bool {
+			return n == 1 || first+n <= len(rows) && bytesBefore[first+n]-bytesBefore[first] <= maxChunkBytes
+		})]
+		all = append(all, statement(in[size], slices.Concat(tuples[first:first+size]...)...))
+		first += size
 	}
 	return all
 }
@@ -93,8 +100,7 @@ func sizeOfBytes(args []any) (size int) {
 
 // AddOutbox implements driver.OutboxWriter.AddOutbox. run uses the caller's transaction.
 func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
-	inserts := insertAdded.statements(rows, func(r *driver.OutboxRecord) []any { return insertedArgs(r, column.Key(r.MessageKey)) })
-	return asSession(ctx, d, run, "inbox_outbox", inserts...)
+	return asSession(ctx, d, run, "inbox_outbox", insertAdded.statements(rows, addedArgs)...)
 }
 
 // readSession reads the current session_authorization, role and search_path, then the session's original values of
@@ -150,7 +156,7 @@ const (
 	outboxSize = `coalesce(length(o.body), 0) + coalesce(length(o.headers), 0) + coalesce(length(o.broker_key), 0)`
 
 	outboxColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at,
-  o.attempts, o.error, o.retry_at`
+  o.attempts, o.error, o.retry_at, o.job_key`
 )
 
 // leasedIDs selects the rows of destination $1 whose ids are in the list $3, whose buckets are leased with token $2,
@@ -167,7 +173,7 @@ func leasedArgs(lease driver.OutboxLease, ids []int64, more ...any) []any {
 func outboxDest(r *driver.OutboxRecord) []any {
 	return []any{
 		&r.ID, &r.Lane, &r.Tenant, &r.Consumer, &r.MessageKey, &r.Destination, &r.Message.ID, (*bytesColumn)(&r.Message.Key),
-		(*column.Time)(&r.Message.Time), &r.Attempts, &r.Error, (*column.Time)(&r.RetryAt),
+		(*column.Time)(&r.Message.Time), &r.Attempts, &r.Error, (*column.Time)(&r.RetryAt), &r.JobKey,
 	}
 }
 
@@ -315,8 +321,20 @@ func outboxCondition(f *driver.OutboxFilter) *condition {
 	where := newCondition()
 	where.equal("o.destination", f.Destination)
 	where.equal("o.tenant", f.Tenant)
-	where.equal("o.consumer", f.Consumer)
-	where.messageKeys("o.message_key", f.MessageKey, f.Prefix)
+	keys := where.nested(func(cause *condition) {
+		cause.equal("o.consumer", f.Consumer)
+		cause.messageKeys("o.message_key", f.MessageKey, f.Prefix)
+	})
+	if f.AlsoJobKey {
+		keys += ` or ` + where.nested(func(own *condition) {
+			own.and(`o.job_key <> ''`)
+			own.messageKeys("o.job_key", f.MessageKey, f.Prefix)
+			if f.Consumer != "" {
+				own.equal("o.destination", driver.JobDestination(f.Consumer))
+			}
+		})
+	}
+	where.and(`(` + keys + `)`)
 	if len(f.IDs) > 0 {
 		where.and("o.id {in-ids " + where.arg(IDList(f.IDs)) + "}")
 	}

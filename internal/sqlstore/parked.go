@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/bits"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -112,10 +113,10 @@ const (
 	// insertParked leaves an existing row unchanged. A row that waits in a lane is due at {infinity}, see due.go.
 	insertParked = `insert into @inbox_parked (tenant, consumer, message_key, fingerprint, lane, message_id, source, position,
   broker_key, headers, body, message_time, event_time, state, reason, error, failure, attempts, worker,
-  next_attempt_at, dead_at, copy_at, parked_at, updated_at)
+  next_attempt_at, dead_at, copy_at, parked_at, updated_at, cause_consumer, cause_key)
 values ($1, $2, $3, $4, {bytes $5}, $6, $7, $8, $9, $10, $11, {time $12}, {time $13}, $14, $15, $16, $17, $18, $19,
   case when $14 = 'waiting' and {bytes $5} <> {empty} then {infinity} else {now} + {interval $20} end,
-  {now} + {interval $21}, {now} + {interval $22}, {now}, {now})
+  {now} + {interval $21}, {now} + {interval $22}, {now}, {now}, $23, $24)
 on conflict (tenant, consumer, message_key, fingerprint) do nothing`
 
 	// updateParked stores the outcome of another attempt in the leased row $1, and ends the lease. discardLeased
@@ -156,7 +157,8 @@ func Park(p *driver.Parked) Statement {
 	m := p.Message
 	message := StoredKey(p.Key).Args(NotNull(p.Fingerprint), column.Lane(p.Lane), Text(m.ID), Text(m.Source), Position(m.Position),
 		m.Key, column.EncodeHeaders(m.Headers), m.Body, Micros(m.Time), Micros(p.EventTime))
-	return statement(insertParked, append(message, verdict...)...)
+	cause := driver.CauseOf(m)
+	return statement(insertParked, slices.Concat(message, verdict, []any{Text(cause.Consumer), Text(cause.MessageKey)})...)
 }
 
 // overtake returns the statements, if any, that mark the dead letters before the message of c as overtaken, which means

@@ -27,7 +27,7 @@ const (
 	// dueScheduled selects the due rows of a destination, which has to be appended.
 	dueScheduled = `from @inbox_scheduled as o {indexed-by inbox_scheduled_due} where o.due_at <= {start} and o.destination = `
 
-	scheduledColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at, o.due_at`
+	scheduledColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at, o.due_at, o.job_key`
 
 	// lockMoves serializes the moves of a destination. Otherwise a later row could commit first, and be sent first. It
 	// locks the lease row of bucket -1, which no lane uses.
@@ -43,7 +43,7 @@ where o.id {in-ids $1} and {filter o.due_at <= {start}} order by o.id {try-lock-
 func scheduledDest(r *driver.OutboxRecord) []any {
 	return []any{
 		&r.ID, &r.Lane, &r.Tenant, &r.Consumer, &r.MessageKey, &r.Destination, &r.Message.ID, (*bytesColumn)(&r.Message.Key),
-		(*column.Time)(&r.Message.Time), (*column.Time)(&r.DueAt),
+		(*column.Time)(&r.Message.Time), (*column.Time)(&r.DueAt), &r.JobKey,
 	}
 }
 
@@ -111,7 +111,7 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	}
 	rows, err := Query(ctx, run, Change{Table: "inbox_scheduled", As: "o",
 		Where:     `{found-by from @inbox_scheduled as f where f.id {in-ids $1} order by f.id} {filter o.id {in-ids $1}} {route o.due_at <= {start}}`,
-		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, headers, body`}.With(IDList(ids)),
+		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, job_key, headers, body`}.With(IDList(ids)),
 		func(r *driver.OutboxRecord) []any {
 			return append(scheduledDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
 		})
@@ -121,7 +121,7 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	slices.SortFunc(rows, func(a, b driver.OutboxRecord) int { return cmp.Or(a.DueAt.Compare(b.DueAt), cmp.Compare(a.ID, b.ID)) })
 	inserts := insertMoved.statements(rows, func(r *driver.OutboxRecord) []any {
 		// In the outbox, a row counts as created when it became due, or when it was added if that is later.
-		return append(insertedArgs(r, r.MessageKey), max(r.DueAt.UnixMicro(), r.Message.Time.UnixMicro()))
+		return append(insertedArgs(r), max(r.DueAt.UnixMicro(), r.Message.Time.UnixMicro()))
 	})
 	for i := range rows {
 		rows[i].Message.Headers = nil
@@ -185,108 +185,4 @@ func (s *Store) CountScheduled(ctx context.Context, limit int) ([]driver.Schedul
 		}
 		return all, nil
 	})
-}
-
-// The code below adds and cancels scheduled messages in the caller's transaction.
-
-const (
-	// insertScheduled lacks its last value, the due time, and the closing parenthesis.
-	insertScheduled = `insert into @inbox_scheduled (` + insertedColumns + `, has_own_id, timer_id, due_at)
-values ($1, $2, $3, $4, $5, $6, $7, $8, $9, {now}, $10, $11, `
-
-	// replaceTimer ends that INSERT, so that it overwrites a timer with the same id.
-	replaceTimer = `
-on conflict (tenant, destination, timer_id) do update set lane = excluded.lane, message_id = excluded.message_id,
-  headers = excluded.headers, body = excluded.body, consumer = excluded.consumer, message_key = excluded.message_key,
-  created_at = excluded.created_at, due_at = excluded.due_at`
-
-	// isTimer selects the timer of tenant $1 and destination $2 that has the id $3.
-	isTimer = `{of-timer tenant} = $1 and {of-timer destination} = $2 and timer_id = $3 {route tenant = $1} {replan}`
-)
-
-// releaseTimerID clears the timer id of a timer that is already due, so that a new timer with that id does not replace
-// it and both run. It is a Change because a Change locks no gap on MySQL. Two transactions that had locked the same gap
-// would deadlock when they insert into it.
-var releaseTimerID = Change{
-	Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`, Where: isTimer + ` and due_at <= {now}`, Set: `timer_id = null`,
-}
-
-// AddScheduled implements driver.OutboxWriter.AddScheduled. run uses the caller's transaction.
-//
-// With the mode driver.ReviseOnly it only updates an existing row. Otherwise a row without a TimerID is inserted. A
-// timer replaces the stored timer with its id, unless that one is already due, or r.Mode is driver.AddIfMissing.
-//
-// Here and below, asSession runs the statements with the session's original role and search_path, which a handler may
-// have changed.
-func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxRecord) error {
-	if r.Mode == driver.ReviseOnly {
-		return asSession(ctx, d, run, "", revise(r))
-	}
-	dueAt := `{now} + {interval $12}`
-	due := r.DueIn.Microseconds()
-	if !r.DueAt.IsZero() {
-		dueAt = `{time $12}`
-		due = r.DueAt.Add(time.Microsecond - 1).UnixMicro() // Rounding down would send it early.
-	}
-	sql := insertScheduled + dueAt + `)`
-	args := insertedArgs(r, column.Key(r.MessageKey))
-	if r.TimerID == "" {
-		return asSession(ctx, d, run, "inbox_scheduled", statement(sql, append(args, r.HasOwnID, nil, due)...))
-	}
-	if r.Mode == driver.AddIfMissing {
-		return asSession(ctx, d, run, "inbox_scheduled", statement(sql+` on conflict (tenant, destination, timer_id) do nothing`, append(args, r.HasOwnID, r.TimerID, due)...))
-	}
-	upsert := statement(sql+replaceTimer, append(args, r.HasOwnID, r.TimerID, due)...).named(SetTimer)
-	// MySQL tries this UPDATE before the upsert, which would lock index gaps.
-	upsert.Change = &Change{
-		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`, Where: `tenant = $1 and destination = $2 and timer_id = $11`,
-		Set: `lane = $3, message_id = $4, headers = $6, body = $7, consumer = $8, message_key = $9, created_at = {now}, due_at = ` + dueAt,
-	}
-	return asSession(ctx, d, run, "inbox_scheduled", releaseTimerID.With(r.Tenant, r.Destination, r.TimerID), upsert)
-}
-
-// revise returns the write for the mode driver.ReviseOnly, which gives the content of r to a row that is already
-// scheduled. It finds that row by its timer id, or else by its message id. The row must have been added by the handler
-// of the same message as r.
-func revise(r *driver.OutboxRecord) Statement {
-	const hasCause = ` and {filter consumer = $4 and message_key = $5}`
-	change := Change{
-		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`, Where: isTimer + hasCause,
-		Set: `lane = $6, broker_key = $7, headers = $8, body = $9`,
-	}
-	if r.TimerID == "" {
-		change.Hint = `{indexed-by inbox_scheduled_message}`
-		change.Where = `{of-message tenant} = $1 and message_id = $3 and {filter destination = $2} {route tenant = $1} {replan}` + hasCause
-	}
-	m := &r.Message
-	return change.With(r.Tenant, r.Destination, cmp.Or(r.TimerID, m.ID), r.Consumer, column.Key(r.MessageKey), r.Lane, m.Key, column.EncodeHeaders(m.Headers), m.Body)
-}
-
-// CancelScheduled implements driver.OutboxWriter.CancelScheduled. It reports whether it has deleted a row. If a relay
-// is moving the row at the same time, the first to lock the row wins.
-func CancelScheduled(ctx context.Context, d *Dialect, run Runner, c *driver.Cancellation) (bool, error) {
-	const withID = `from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
-where message_id = $1 {replan} and {filter $2 in ('', destination)} and `
-	var deleted, withOwnID int
-	var statements []Statement
-	switch {
-	case c.IsTimer: // A timer that is already due stays.
-		statements = append(statements,
-			statement(`delete from @inbox_scheduled as o {indexed-by inbox_scheduled_timer} where `+isTimer+` and due_at > {now}`, c.Tenant, c.Destination, c.ID))
-	case c.LacksTenant: // Only a generated id identifies a row without its tenant. Count the rows that would need one.
-		statements = append(statements, statement(`delete `+withID+`not has_own_id`, c.ID, c.Destination),
-			statement(`select count(*) `+withID+`has_own_id`, c.ID, c.Destination).Scan(&withOwnID))
-	case c.MayBeGenerated: // A generated id matches in any tenant, and an id that the program has chosen only in c.Tenant.
-		statements = append(statements, statement(`delete `+withID+`({of-message tenant} = $3 or not has_own_id)`, c.ID, c.Destination, c.Tenant))
-	default:
-		statements = append(statements, statement(`delete `+withID+`{of-message tenant} = $3 {route tenant = $3}`, c.ID, c.Destination, c.Tenant))
-	}
-	statements[0] = statements[0].Count(&deleted)
-	if err := asSession(ctx, d, run, "", statements...); err != nil {
-		return false, err
-	}
-	if deleted == 0 && withOwnID > 0 {
-		return false, driver.ErrTenantNeeded
-	}
-	return deleted > 0, nil
 }

@@ -19,7 +19,7 @@ type Statement struct {
 	SQL string
 	// Name, if set, lets a Syntax replace the statement.
 	Name Name
-	// Change holds the clauses of a statement that is named ChangeRows or SetTimer, from which a Replacement builds
+	// Change holds the clauses of a statement that is named ChangeRows, SetTimer or CancelTimer, from which a Replacement builds
 	// other SQL.
 	Change *Change
 	// Visit holds the parameters of a statement that is named VisitScopes, for the same purpose.
@@ -259,6 +259,14 @@ func (c *condition) keyRange(from, to string) {
 	if to != "" {
 		c.and("message_key < " + c.arg(to))
 	}
+}
+
+// nested returns the SQL of the condition that build makes, and adds its arguments to those of c.
+func (c *condition) nested(build func(*condition)) string {
+	inner := &condition{sql: "true", args: c.args}
+	build(inner)
+	c.args = inner.args
+	return inner.sql
 }
 
 func (c *condition) clone() *condition { return &condition{sql: c.sql, args: slices.Clone(c.args)} }

@@ -1,4 +1,5 @@
 -- Back to version 14. A repair forgets what it may send, and which keys a fixed handler has handled.
+-- Keyed jobs forget their arguments, and schedules their last slot.
 -- Each statement commits by itself, and may be repeated.
 update inbox_schema set version = 13, applied = 14 where only_row = 1;
 set @ackafter_ddl = if(exists (select 1 from information_schema.columns
@@ -55,3 +56,28 @@ set @ackafter_ddl = if(exists (select 1 from information_schema.columns
 prepare ackafter_ddl from @ackafter_ddl;
 execute ackafter_ddl;
 deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox' and column_name = 'job_args'),
+    'alter table inbox drop column job_args, drop column job_lane, drop column job_timer_id, drop column job_ran_at, drop column cause_consumer, drop column cause_key', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_parked' and column_name = 'cause_consumer'),
+    'alter table inbox_parked drop column cause_consumer, drop column cause_key', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'job_key'),
+    'alter table inbox_outbox drop column job_key', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_scheduled' and column_name = 'job_key'),
+    'alter table inbox_scheduled drop column job_key', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+drop table if exists inbox_schedules;

@@ -1,4 +1,4 @@
--- ackafter inbox, version 15: what a repair sends.
+-- ackafter inbox, version 15: what a repair sends, keyed jobs and schedules.
 -- Each statement commits by itself, and may be repeated.
 
 -- JSON: the destinations to which the repaired handler sends. NULL until an operator has named them.
@@ -68,6 +68,46 @@ set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
 prepare ackafter_ddl from @ackafter_ddl;
 execute ackafter_ddl;
 deallocate prepare ackafter_ddl;
+
+-- What a keyed job's key keeps for a repair: the arguments, the lane, the timer's id and the time at which the handler ended.
+-- The cause is the message whose handler has added the job. All are NULL for other keys, and after an erasure.
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox' and column_name = 'job_args'),
+    'alter table inbox add column job_args longblob, add column job_lane longblob, add column job_timer_id longblob, add column job_ran_at bigint, add column cause_consumer varbinary(200), add column cause_key varbinary(512)', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+
+-- The cause of a job, or '' for a job without one. NULL: only the headers can name it.
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_parked' and column_name = 'cause_consumer'),
+    'alter table inbox_parked add column cause_consumer varbinary(200), add column cause_key varbinary(512)', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+
+-- The business key of a keyed job, or ''.
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'job_key'),
+    'alter table inbox_outbox add column job_key varbinary(512) not null default ''''', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_scheduled' and column_name = 'job_key'),
+    'alter table inbox_scheduled add column job_key varbinary(512) not null default ''''', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+
+-- One row for each schedule of App.Cron. The transaction that adds a slot's job advances it.
+create table if not exists inbox_schedules (
+    name       varbinary(200) not null primary key,
+    versions   longblob       not null,  -- JSON: each expression and zone that it has had, with the time from which that applies
+    started_at bigint         not null,  -- no slot is earlier
+    last_slot  bigint,
+    next_slot  bigint         not null
+) engine = InnoDB row_format = dynamic;
 
 -- Column version is the last migration that a release must know.
 update inbox_schema set version = 13, applied = 15 where only_row = 1;

@@ -1,4 +1,4 @@
--- ackafter inbox, version 15: what a repair sends.
+-- ackafter inbox, version 15: what a repair sends, keyed jobs and schedules.
 
 -- JSON: the destinations to which the repaired handler sends. NULL until an operator has named them.
 alter table inbox_repairs add column resend text;
@@ -22,6 +22,32 @@ alter table inbox_parked add column retried_in_any_order boolean not null defaul
 alter table inbox_consumers add column reading_since timestamptz;
 alter table inbox_consumers add column read_until timestamptz;
 alter table inbox_consumers add column read_us bigint;
+
+-- What a keyed job's key keeps for a repair: the arguments, the lane, the timer's id and the time at which the handler ended.
+-- The cause is the message whose handler has added the job. All are NULL for other keys, and after an erasure.
+alter table inbox add column job_args bytea;
+alter table inbox add column job_lane bytea;
+alter table inbox add column job_timer_id bytea;
+alter table inbox add column job_ran_at timestamptz;
+alter table inbox add column cause_consumer text collate "C";
+alter table inbox add column cause_key text collate "C";
+
+-- The cause of a job, or '' for a job without one. NULL: only the headers can name it.
+alter table inbox_parked add column cause_consumer text collate "C";
+alter table inbox_parked add column cause_key text collate "C";
+
+-- The business key of a keyed job, or ''.
+alter table inbox_outbox add column job_key text not null default '' collate "C";
+alter table inbox_scheduled add column job_key text not null default '' collate "C";
+
+-- One row for each schedule of App.Cron. The transaction that adds a slot's job advances it.
+create table inbox_schedules (
+    name       text        not null collate "C" primary key,
+    versions   text        not null,  -- JSON: each expression and zone that it has had, with the time from which that applies
+    started_at timestamptz not null,  -- no slot is earlier
+    last_slot  timestamptz,
+    next_slot  timestamptz not null
+);
 
 -- Column version is the last migration that a release must know.
 update inbox_schema set version = 13, applied = 15;

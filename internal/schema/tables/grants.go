@@ -25,6 +25,8 @@ const (
 	Publish
 	// Schedule adds and cancels scheduled messages.
 	Schedule
+	// Cron adds the jobs of schedules. It needs Publish too.
+	Cron
 	// Operate is what the actions of operators need beyond Service and Outbox.
 	Operate
 	// Inspect reads every table.
@@ -35,7 +37,7 @@ const (
 const (
 	Service  = Claim | Consume | Receive | Purge | Recover
 	Outbox   = Publish | Schedule
-	Operator = Service | Outbox | Operate | Inspect
+	Operator = Service | Outbox | Cron | Operate | Inspect
 )
 
 // OfConsumer returns the uses of a consumer's Run. purges and recovers say whether Purge and Recover are enabled.

@@ -107,6 +107,10 @@ var All = []Table{
 		Name: "inbox_repair_keys", Version: 14, Needs: needs{Claim: sweep, Operate: all}, Readers: Consumer, Key: "consumer, message_key, tenant",
 		Impact: "A repair can then seem complete although its keys have not run again.",
 	},
+	{
+		Name: "inbox_schedules", Version: 15, Needs: needs{Cron: upsert, Operate: all}, Key: "name",
+		Impact: "A schedule can then miss slots.",
+	},
 }
 
 // Named returns the table with a name, or the zero Table.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/tables"
@@ -34,6 +35,7 @@ func (*Store[Tx]) ExpectPart(string, bool)                             {}
 func (*Store[Tx]) SingleWriter() bool                                  { return false }
 func (*Store[Tx]) Sharded() bool                                       { return false }
 func (*Store[Tx]) ConfigFindings() []driver.Finding                    { return nil }
+func (*Store[Tx]) Schedules() driver.Schedules                         { return nil }
 func (*Store[Tx]) LaneHolds() driver.LaneHolds                         { return noHolds{} }
 func (s *Store[Tx]) Checkpoints() driver.Checkpoints                   { return &s.checkpoints }
 
@@ -135,6 +137,7 @@ type Notes struct{}
 
 func (Notes) Sealed() bool                  { return false }
 func (Notes) Skipped(int, string)           {}
+func (Notes) RanJob(int, *broker.Message)   {}
 func (Notes) HandledWith(int, string)       {}
 func (Notes) TxUnused() bool                { return false }
 func (Notes) NewFindings() []driver.Finding { return nil }

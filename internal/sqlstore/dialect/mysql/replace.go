@@ -26,6 +26,7 @@ var replacements = map[sqlstore.Name]sqlstore.Replacement{
 	sqlstore.CountParkedDuplicates: countDuplicates,
 	sqlstore.CreatePurgeRow:        createPurgeRow,
 	sqlstore.SetTimer:              setTimer,
+	sqlstore.CancelTimer:           cancelTimer,
 	sqlstore.LockScheduled:         lockScheduled,
 
 	// MySQL has no RETURNING.
@@ -83,16 +84,6 @@ straight_join @inbox_scheduled as o force index (` + index + `) using (` + colum
 	st.SQL = through("inbox_scheduled_message", "message_id, tenant", "timer_id is null") + ` union all ` +
 		through("inbox_scheduled_timer", "tenant, destination, timer_id", "timer_id is not null")
 	return run(ctx, st)
-}
-
-// setTimer updates an existing timer by its primary key, and runs the upsert only if there is none. An upsert that
-// finds an existing timer would lock the index gaps around it, and so block other timers.
-func setTimer(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
-	var replaced int
-	if err := changeRows(ctx, run, st.Count(&replaced)); err != nil || replaced > 0 {
-		return err
-	}
-	return run(ctx, statement(st.SQL, st.Args...))
 }
 
 // saveKeyReplays adds to a key's count of duplicates, or restarts the count if the key has been handled anew.
