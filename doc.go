@@ -37,5 +37,5 @@
 //   - [github.com/ackafter/ackafter/inbox/inboxtest] and [github.com/ackafter/ackafter/broker/memory] test handlers.
 //   - [github.com/ackafter/ackafter/apptest] tests a whole App, with its timers and retries.
 //
-// Each of those packages also works without an App. Only the jobs and timers of [App.Job] need one.
+// Each of those packages also works without an App. Only [App.Job] and [App.Cron] need one.
 package ackafter

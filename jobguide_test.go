@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/outbox"
 )
 
 // docs/jobs.md quotes this file.
@@ -42,6 +43,20 @@ func (s *shop) abandon(ctx context.Context, tx *sql.Tx, _ *inbox.Message, r Rese
 	return s.expiry.Add(ctx, tx, r)
 }
 
+func (s *shop) extend(ctx context.Context, tx *sql.Tx, _ *inbox.Message, r Reservation) error {
+	return s.expiry.At(ctx, tx, r.Tenant, r.OrderID, ackafter.Now(ctx).AddDate(0, 0, 2), r)
+}
+
+func (s *shop) withKey(app *ackafter.App[*sql.Tx]) {
+	s.expiry = app.Job("expiry", s.expire, &ackafter.JobConfig[Reservation]{
+		Key: keyfunc.JSON("OrderID"), Retention: time.Hour,
+
+		Tenant: func(r Reservation) string { return r.Tenant },
+
+		Inbox: &inbox.Config{PreviousKey: outbox.KeyFunc()},
+	})
+}
+
 func (s *shop) withDefaults(app *ackafter.App[*sql.Tx]) {
 	s.expiry = app.Job("expiry", s.expire, nil)
 }
@@ -55,8 +70,10 @@ func (s *shop) withSettings(app *ackafter.App[*sql.Tx]) {
 
 func TestGuideToJobs(t *testing.T) {
 	t.Parallel()
-	testenv.RequireDocCode(t, "docs/jobs.md", "jobguide_test.go", "jobargs_test.go")
-	for name, addJob := range map[string]func(*shop, *ackafter.App[*sql.Tx]){"defaults": (*shop).withDefaults, "settings": (*shop).withSettings} {
+	testenv.RequireDocCode(t, "docs/jobs.md", "jobguide_test.go", "cronguide_test.go", "jobargs_test.go")
+	for name, addJob := range map[string]func(*shop, *ackafter.App[*sql.Tx]){
+		"defaults": (*shop).withDefaults, "settings": (*shop).withSettings, "key": (*shop).withKey,
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db, store := apptest.SQLite(t, `create table orders (tenant text, id text, state text, canceled boolean)`)
@@ -67,6 +84,7 @@ func TestGuideToJobs(t *testing.T) {
 				app.Consume("reserve", brokerIsDown, key, inbox.JSON(s.reserve), nil)
 				app.Consume("pay", brokerIsDown, key, inbox.JSON(s.pay), nil)
 				app.Consume("abandon", brokerIsDown, key, inbox.JSON(s.abandon), nil)
+				app.Consume("extend", nil, key, inbox.JSON(s.extend), nil)
 				return nil
 			})
 			want := func(states string) {
@@ -84,6 +102,13 @@ func TestGuideToJobs(t *testing.T) {
 			want("paid1 expired0 reserved0")
 			h.Advance(time.Minute)
 			want("paid1 expired0 expired0")
+
+			h.Deliver("reserve", Reservation{"zeta", "A2"})
+			h.Deliver("extend", Reservation{"zeta", "A2"})
+			h.Advance(46 * time.Hour)
+			want("paid1 expired0 expired0 reserved0")
+			h.Advance(3 * time.Hour)
+			want("paid1 expired0 expired0 expired0")
 		})
 	}
 }
