@@ -21,14 +21,16 @@ import (
 // The tables have no unique constraint, so an effect that happened twice would show. In a real service,
 // your migration tool creates them.
 const tables = `
-create table if not exists orders (order_id text not null, cents bigint not null);
+create table if not exists orders (order_id text not null, cents bigint not null, customer text not null);
+create table if not exists statements (customer text not null, day text not null, cents bigint not null);
 create table if not exists payments (order_id text not null, cents bigint not null);
 create table if not exists ledger (order_id text not null, event text not null, cents bigint not null);
 create index if not exists orders_by_id on orders (order_id);
 create index if not exists payments_by_id on payments (order_id)`
 
 const mysqlTables = `
-create table if not exists orders (order_id varbinary(100) not null, cents bigint not null, index (order_id));
+create table if not exists orders (order_id varbinary(100) not null, cents bigint not null, customer varbinary(200) not null, index (order_id));
+create table if not exists statements (customer varbinary(200) not null, day text not null, cents bigint not null);
 create table if not exists payments (order_id varbinary(100) not null, cents bigint not null, index (order_id));
 create table if not exists ledger (order_id varbinary(100) not null, event text not null, cents bigint not null)`
 

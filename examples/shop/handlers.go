@@ -69,7 +69,10 @@ func (h *handlers) placeOrder(w http.ResponseWriter, r *http.Request, tx *sql.Tx
 		return
 	}
 	e.Type = "placed"
-	_, err := tx.ExecContext(r.Context(), h.sql("insert into orders (order_id, cents) values ($1, $2)"), e.OrderID, e.Cents)
+	customer, err := customerOf(r)
+	if err == nil {
+		_, err = tx.ExecContext(r.Context(), h.sql("insert into orders (order_id, cents, customer) values ($1, $2, $3)"), e.OrderID, e.Cents, customer)
+	}
 	if err == nil {
 		err = h.publish(r.Context(), tx, e)
 	}

@@ -32,7 +32,7 @@ func newDatabase(t *testing.T) (*sql.DB, *inboxsql.Store) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = db.Close() })
-	must(db.ExecContext(t.Context(), "insert into orders values ('A1', 995)"))
+	must(db.ExecContext(t.Context(), "insert into orders values ('A1', 995, 'demo')"))
 	return db, store
 }
 

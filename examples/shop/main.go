@@ -1,6 +1,6 @@
 // Command shop is a complete service to copy. Its API takes orders, and a webhook takes payments. Both
 // publish events through the outbox, and a consumer books these events in a ledger. A job expires the
-// orders that are not paid within 15 minutes.
+// orders that are not paid within 15 minutes, and a schedule writes a statement for each customer every night.
 //
 //	cd examples/shop && go run .
 //	curl -H 'Idempotency-Key: 1' -d '{"orderId":"A1","cents":995}' localhost:8080/orders

@@ -24,6 +24,7 @@ func (cfg config) wire(app *ackafter.App[*sql.Tx], api *http.ServeMux) error {
 	openSource, openPublisher := openers(cfg)
 	h := &handlers{dialect: dialectOf(cfg.database), events: app.Destination("events", openPublisher)}
 	h.expiry = app.Job("expiry", h.expire, nil)
+	h.addStatements(app)
 	routes := h.routes()
 	app.Consume("ledger", openSource, eventKey, inbox.Router(eventType, routes), &inbox.Config{CircuitBreaker: true, Filter: routes.Filter(eventType)})
 	payments := &ackafter.WebhookConfig{Inbox: &inbox.Config{CircuitBreaker: true}}

@@ -54,3 +54,15 @@ func TestPaidOrderDoesNotExpire(t *testing.T) {
 		t.Errorf("published %v, want %v", got, want)
 	}
 }
+
+func TestEachCustomerGetsAStatementEveryNight(t *testing.T) {
+	t.Parallel()
+	db, store := apptest.SQLite(t, tables, "insert into orders values ('A1', 995, 'ann'), ('A2', 5, 'ann'), ('B1', 20, 'bob')")
+	h := apptest.New(t, store, testConfig.wire)
+	h.Advance(40 * 24 * time.Hour)
+	var statements, days, cents int
+	err := db.QueryRowContext(t.Context(), "select count(*), count(distinct day), sum(cents) from statements").Scan(&statements, &days, &cents)
+	if err != nil || statements != 2*40 || days != 40 || cents != 40*1020 {
+		t.Errorf("%d statements on %d days, of %d cents (%v)", statements, days, cents, err)
+	}
+}

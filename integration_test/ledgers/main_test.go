@@ -1,4 +1,4 @@
-// Package ledgers_test checks balances after crashes for jobs, on MySQL and on Citus, and counts what a Citus cluster does.
+// Package ledgers_test checks balances after crashes for jobs and schedules, on MySQL and on Citus, and counts what a Citus cluster does.
 package ledgers_test
 
 import (
@@ -11,5 +11,6 @@ func TestMain(m *testing.M) {
 	kit.Main(m, kit.Children{
 		"ledger": ledgerChild,
 		"jobs":   jobChild,
+		"cron":   cronChild,
 	})
 }

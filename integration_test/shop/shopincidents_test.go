@@ -108,7 +108,7 @@ func (o *onCall) dependencyIsDown() {
 
 // refundOf stores an order, and returns the event of its refund.
 func (o *onCall) refundOf(order string, cents int) *broker.Message {
-	o.shop.exec("insert into orders values ($1, 100)", order)
+	o.shop.exec("insert into orders values ($1, 100, 'demo')", order)
 	o.shop.refunds++
 	return &broker.Message{Key: []byte(order), Body: fmt.Appendf(nil, `{"orderId":%q,"eventType":"refunded","cents":%d}`, order, cents)}
 }

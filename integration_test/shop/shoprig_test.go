@@ -292,14 +292,14 @@ func (s *shop) progress(tables ...string) {
 // addRefundedOrder is called. The others have their own keys, unless key is set.
 func (s *shop) refund(n int, key string) {
 	s.Helper()
-	s.exec("insert into orders select concat('refund-', n), 100 from " + s.either(fmt.Sprintf("generate_series(1, %d) n", n), mysqltest.Series(n)) + " where n > 1")
+	s.exec("insert into orders select concat('refund-', n), 100, 'demo' from " + s.either(fmt.Sprintf("generate_series(1, %d) n", n), mysqltest.Series(n)) + " where n > 1")
 	s.publishRefunds(n, key)
 }
 
 // addRefundedOrder stores the order of the first refund.
 func (s *shop) addRefundedOrder() {
 	s.Helper()
-	s.exec("insert into orders values ('refund-1', 100)")
+	s.exec("insert into orders values ('refund-1', 100, 'demo')")
 }
 
 // publishRefunds is the part of refund that needs no database.

@@ -22,6 +22,12 @@ func (s *service[Tx]) startApp() {
 	if w.has(jobs) {
 		s.addJob(app)
 	}
+	if w.has(keyedJobs) {
+		s.addReceipts(app)
+	}
+	if w.has(schedules) {
+		s.addSchedule(app)
+	}
 	if w.has(requests) {
 		keys := app.Middleware(string(viaHTTP), ackafter.SharedKeys, s.apiConfig())
 		s.api = keys.Handler(s.respond(keys.Tx))

@@ -103,6 +103,12 @@ func (w *world) checkHistory(drained bool) {
 	if w.has(jobs) {
 		w.checkJobs(committed)
 	}
+	if w.has(keyedJobs) {
+		w.checkReceipts(committed)
+	}
+	if w.has(schedules) {
+		w.checkSlots()
+	}
 	if w.has(relay) {
 		w.checkOutbox(committed)
 		w.checkReceiver()

@@ -52,6 +52,8 @@ var (
 	competing    = declare("compete")   // the sources ask for pacing, as those of SQS and RabbitMQ do
 	onApp        = declare("app")       // ackafter.App wires the service
 	jobs         = declare("jobs")      // handlers add jobs, and set, replace and cancel timers
+	keyedJobs    = declare("keyedjobs") // several handlers add the job for one key
+	schedules    = declare("cron")
 )
 
 // What producers send.
@@ -112,6 +114,7 @@ var (
 // baseOf has the features that are a part of another.
 var baseOf = map[feature]feature{
 	oldKey: newKey, scheduled: relay, storeFirst: webhooks, eventLists: webhooks, leased: requests, typed: requests, longStops: purge, jobs: onApp,
+	keyedJobs: onApp, schedules: onApp,
 }
 
 // rejectedPair is the only pair that never meets, because inbox.New rejects it.

@@ -19,20 +19,24 @@ const (
 // followUp has the arguments of a job. Its Turn is zero in a job that only keeps the consumer busy.
 type followUp struct{ Run, Turn int }
 
-// addJob adds the job that follows some runs. It has no limit of attempts, so each must run in the end.
+// addJob adds the job that follows some runs.
 func (s *service[Tx]) addJob(app *ackafter.App[Tx]) {
-	config := s.w.config
 	s.job = app.Job(jobName, s.followUp, &ackafter.JobConfig[followUp]{
-		Lane: func(f followUp) string { return s.w.runWithNumber(f.Run).event.lane },
-		Inbox: &inbox.Config{
-			Worker: s.name, BatchSize: config.BatchSize, HandlerTimeout: config.HandlerTimeout, ShutdownTimeout: config.ShutdownTimeout,
-			Retry:   inbox.Retry{MaxAttempts: -1, MaxCrashes: -1, MaxBackoff: config.Retry.MaxBackoff},
-			Parking: inbox.Parking{Hold: config.Parking.Hold, Lease: config.Parking.Lease, Poll: config.Parking.Poll},
-			Purge:   config.Purge, Retention: config.Retention,
-		},
+		Lane: func(f followUp) string { return s.w.runWithNumber(f.Run).event.lane }, Inbox: s.jobConsumer(), Retention: s.w.config.Retention,
 	})
 	s.keepJobBusy = func() error {
 		return s.transact(s.alive, func(tx Tx) error { return s.job.Add(s.alive, tx, followUp{}) })
+	}
+}
+
+// jobConsumer returns the settings of every job. It has no limit of attempts, so each job must run in the end.
+func (p *process) jobConsumer() *inbox.Config {
+	config := p.w.config
+	return &inbox.Config{
+		Worker: p.name, BatchSize: config.BatchSize, HandlerTimeout: config.HandlerTimeout, ShutdownTimeout: config.ShutdownTimeout,
+		Retry:   inbox.Retry{MaxAttempts: -1, MaxCrashes: -1, MaxBackoff: config.Retry.MaxBackoff},
+		Parking: inbox.Parking{Hold: config.Parking.Hold, Lease: config.Parking.Lease, Poll: config.Parking.Poll},
+		Purge:   config.Purge,
 	}
 }
 
@@ -50,10 +54,15 @@ func (s *service[Tx]) followUp(ctx context.Context, tx Tx, _ *inbox.Message, f f
 			return err
 		}
 	}
+	return s.endJob()
+}
+
+// endJob may fail a job after its writes.
+func (p *process) endJob() error {
 	switch {
-	case s.mayCrash(0.005), s.w.chance(failures, 0.2):
+	case p.mayCrash(0.005), p.w.chance(failures, 0.2):
 		return errInjected
-	case s.w.during(outage):
+	case p.w.during(outage):
 		return inbox.Outage(errInjected)
 	}
 	return nil

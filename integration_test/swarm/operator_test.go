@@ -56,7 +56,9 @@ func (p *process) checkNotPaused(r rule, name string, e *event) {
 
 func (w *world) parked(state driver.ParkedState) []driver.ParkedRecord {
 	rows := must(w.admin.ListParked(w.t.Context(), driver.ParkedFilter{State: state, Limit: 1000}))
-	return slices.DeleteFunc(rows, func(row driver.ParkedRecord) bool { return row.Consumer == jobName }) // A job is no event.
+	return slices.DeleteFunc(rows, func(row driver.ParkedRecord) bool { // A job is no event.
+		return row.Consumer == jobName || row.Consumer == receiptJob || row.Consumer == scheduleName
+	})
 }
 
 // onSomeRows applies an action to up to three parked rows.

@@ -53,6 +53,9 @@ var (
 	afterReplacesTimer   = promise("jobs.md", "Calling `After` again with the same tenant and id replaces the timer")
 	jobRunsOnce          = promise("jobs.md", "it runs exactly once, in a transaction of its own")
 	canceledJobNeverRuns = promise("jobs.md", "If `Cancel` returns true and its transaction commits, the job never runs.")
+	keyedJobRunsOnce     = promise("jobs.md", "The job runs once for each key, whoever adds it and however often.")
+	slotRunsOnce         = promise("schedules.md", "Each slot runs exactly once")
+	slotsKeepOrder       = promise("schedules.md", "Slots run one at a time and in order")
 
 	okMeansStored         = promise("webhooks.md", "Only a 2xx says that the event is stored.")
 	responseFollowsCommit = promise("http.md", "commits the key, the writes and the response in one transaction, then sends the response")

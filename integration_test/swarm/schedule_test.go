@@ -25,6 +25,8 @@ func (w *world) run() {
 		w.travel(r)
 		w.deploy(r)
 		w.mayStopForLong(r)
+		w.mayRepairReceipt(r)
+		w.mayPauseSchedule(r)
 	}
 	if w.hasBackup {
 		w.restore()
@@ -34,6 +36,7 @@ func (w *world) run() {
 	if w.has(oldKey) {
 		w.replaceAll()
 	}
+	w.cancelReceiptRepair()
 	drained := w.drain()
 	if drained {
 		w.checkThingsEnd()

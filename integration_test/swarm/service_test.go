@@ -19,6 +19,8 @@ type service[Tx any] struct {
 	pool[Tx]
 	box outboxOf[Tx]
 	job *ackafter.Job[Tx, followUp]
+	// receipts is nil without the feature keyedJobs.
+	receipts *ackafter.Job[Tx, receipt]
 }
 
 func (s *service[Tx]) start() {
@@ -129,6 +131,11 @@ func (s *service[Tx]) write(ctx context.Context, tx Tx, r *run) error {
 	}
 	if s.job != nil {
 		if err := s.useJobs(ctx, tx, r); err != nil {
+			return err
+		}
+	}
+	if s.receipts != nil {
+		if err := s.receipts.Add(ctx, tx, w.receiptsOf(r.event)...); err != nil {
 			return err
 		}
 	}

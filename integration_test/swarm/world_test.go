@@ -82,6 +82,8 @@ func newWorld(t *testing.T, seed uint64, b backend) *world {
 	for _, statement := range []string{
 		`create table effects (seq ` + b.serial + ` primary key, event int, run int)`,
 		`create table followups (event int, turn int, run int)`,
+		`create table receipts (event int)`,
+		`create table slots (seq ` + b.serial + ` primary key, minute_of_slot int)`,
 		`create table counters (id int primary key, n int)`,
 		`insert into counters values (0, 0), (1, 0)`,
 	} {
