@@ -193,6 +193,7 @@ func (eng *engine) workStatus(h *Health, r *runHealth, retrying workstate.RetryS
 			s.overdue = timestamp.Earliest(s.overdue, running.Since)
 		}
 	}
+	s.patience += eng.health.allowedRunTime(h.Handlers)
 	return r.work.next(&s)
 }
 

@@ -107,7 +107,7 @@ func TestReportedStates(t *testing.T) {
 		// Each handler times out and its message is parked. That is no progress.
 		hung := time.Now()
 		f.backlog("1h_", 200, 200)
-		wantStates(t, store.after(30*time.Second), driver.Working, driver.Stuck)
+		wantStates(t, store.after(45*time.Second), driver.Working, driver.Stuck)
 		last := wantStates(t, store.after(20*time.Minute), driver.Stuck)
 		if !last.Since.Equal(hung) || len(last.Running) != 8 || !strings.HasPrefix(last.Running[0].MessageKey, "1h_") || last.Endpoints[0] != "memory:orders" {
 			t.Errorf("%+v", last)
@@ -126,6 +126,22 @@ func TestFilteredMessagesAreNoProgress(t *testing.T) {
 			reports = append(reports, store.after(time.Second)...)
 		}
 		wantStates(f.t, reports, driver.Working, driver.Stuck)
+	})
+}
+
+// No earlier run has shown how long the handler takes.
+func TestAHandlerIsStuckOnlyAfterItsTimeout(t *testing.T) {
+	t.Parallel()
+	cfg := inbox.Config{HandlerTimeout: 15 * time.Minute, Workers: 2}
+	withReports(t, cfg, func(f *fleet, store *reportingStore) {
+		f.backlog("200s_", 2, 1)
+		wantStates(f.t, store.after(11*time.Minute), driver.Working, driver.Idle)
+	})
+	withReports(t, cfg, func(f *fleet, store *reportingStore) {
+		f.publish("1h_hangs")
+		wantStates(f.t, store.after(14*time.Minute), driver.Working)
+		store.after(2 * time.Minute)
+		wantStates(f.t, store.after(10*time.Minute), driver.Stuck)
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 type healthTracker struct {
 	lastSuccess   atomic.Int64 // when a message last got any outcome, in Unix nanoseconds; 0: never
 	lastProgress  atomic.Int64 // likewise, but without parked, dead and filtered messages
+	lastTimeout   atomic.Int64 // when a handler last passed its timeout, in Unix nanoseconds; 0: never
 	poolFullSince atomic.Int64 // when a message first got no connection, in Unix nanoseconds; 0: the pool is not full
 	unplaced      atomic.Int64 // handled messages that had neither a position nor an event time
 	outside       health.OutsideWindowWatch
@@ -167,6 +168,19 @@ func (t *healthTracker) progress() (last time.Time, slowest time.Duration) {
 	return last, t.slowestOK
 }
 
+// allowedRunTime returns for how long the oldest of the handlers that are within their timeout has run. That time is no
+// sign of trouble. A retry does not count if a handler has timed out since the last success, because it probably hangs
+// again.
+func (t *healthTracker) allowedRunTime(handlers []RunningHandler) (longest time.Duration) {
+	retriesHang := t.lastTimeout.Load() > t.lastProgress.Load()
+	for _, h := range handlers {
+		if isSuspect := h.Stuck || h.LeftBehind || retriesHang && h.Attempt > 1; !isSuspect {
+			longest = max(longest, time.Since(h.Since))
+		}
+	}
+	return longest
+}
+
 // lease returns the shortest time that a source waits for an ack (zero if no source reports one), and the longest time
 // that a handler took.
 func (t *healthTracker) lease() (shortest, slowest time.Duration) {
@@ -304,6 +318,9 @@ const failingReason = "every message fails"
 
 // noteFailure counts a failed attempt toward the state driver.Failing, in which every message fails.
 func (t *healthTracker) noteFailure(m *task, err error) {
+	if errors.Is(err, ErrHandlerTimeout) {
+		t.lastTimeout.Store(time.Now().UnixNano())
+	}
 	t.failures.Failed(parkedKey(m), m.retry.failures == 0, kindOfFailure(err), err)
 }
 

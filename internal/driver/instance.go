@@ -115,7 +115,8 @@ const (
 	// 1,000. A smaller lag counts too, if it lasts while no message finishes, and so does a message that has been postponed for ten minutes.
 	Lagging WorkState = "lagging"
 	// Stuck: a handler has passed its timeout, or it has messages and none has succeeded for 15 s. That limit is raised
-	// to at least twice the duration of its slowest successful handler, and twice the interval of its rate limit.
+	// to at least twice the duration of its slowest successful handler, and twice the interval of its rate limit. The
+	// time for which a handler has run within its timeout is added.
 	Stuck WorkState = "stuck"
 	// Paused: see Pause.
 	Paused WorkState = "paused"
