@@ -154,7 +154,7 @@ type Config struct {
 	// capacity. Negative means no limit.
 	//
 	// If it is zero and processes compete for the messages, as on SQS and RabbitMQ, Run takes only the messages that
-	// it can start soon. Setting a value turns that off.
+	// it can start soon. Setting a value turns that off, except for a job.
 	MaxInFlight int
 
 	// MaxInFlightBytes limits the total broker.Message.Size of those deliveries.

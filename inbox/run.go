@@ -172,6 +172,7 @@ func newRunner(receiveCtx, workCtx context.Context, stopReceiving context.Cancel
 	r.laneLimit.parking = &eng.cfg.Parking
 	r.keyWait.limit = eng.cfg.LockTimeout
 	r.offerPacing()
+	r.link.Sharer = sharer{r}
 	r.health = &runHealth{stopping: receiveCtx, queue: r.queue, source: src, link: r.link, maxBytes: eng.cfg.MaxInFlightBytes}
 	if lender, ok := src.(broker.Lender); ok {
 		r.health.lends = lender.Lends()

@@ -1,11 +1,9 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +14,7 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sourcelink"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 const (
@@ -25,6 +24,8 @@ const (
 	// settleRest is the pause after acked rows were deleted. It lets further acks accumulate, so that they share a
 	// transaction.
 	settleRest = 20 * time.Millisecond
+	// shareInterval is how often a source with deliveries looks for those that delay other processes.
+	shareInterval = 250 * time.Millisecond
 )
 
 // jobSource delivers jobs to their consumer. A job is an outbox row that the service handles itself. jobSource is a
@@ -32,7 +33,11 @@ const (
 //
 // The rows form lanes (sequences that run in order), and the lanes are divided into buckets, which a process leases. A
 // sender leases buckets for one batch. A jobSource instead keeps each bucket for as long as it has a row of that bucket
-// in progress, so a slow job delays no other.
+// in progress, so a slow job delays no other in its process. It must not delay other processes either. So the source
+// takes back the jobs that a busy consumer has not started, and marks the row of a slow job as running, which makes
+// other processes leave its lane out. A marked job without a lane no longer needs its bucket.
+//
+// This file has the deliveries. jobscan.go finds the rows, and jobkeeper.go deletes them and renews the leases.
 //
 // A lost lease does no harm. The bucket's new owner starts each lane from its oldest row, and the inbox recognizes the
 // duplicates.
@@ -41,27 +46,26 @@ type jobSource struct {
 	lease driver.OutboxLease // the destination, and the token under which this source leases buckets
 
 	offers  chan struct{} // the relay's poll has found rows
-	settled chan struct{} // an ack or a nack is waiting for the goroutine that runs keep
+	settled chan struct{} // wakes the goroutine that runs keep
 	hasRoom chan struct{} // a lane is no longer full
 	closed  chan struct{}
 	stop    func() // ends the goroutine that runs keep, and waits for it
 
-	// Only Receive uses these.
-	pass        *pass           // the scanned rows that are not delivered yet; nil before the first offer
-	passEnd     time.Time       // when pass becomes outdated
-	nextScan    time.Time       // an offer causes no new scan before this time
-	inBusyLanes int             // how many rows of the last scan were behind an unsettled delivery; the next scan looks past them
-	pacer       retry.PollPacer // limits the rate of expensive scans
+	scan jobScan // only Receive uses it
 
-	// leasing is a lock that take and settle hold. It keeps settle from releasing buckets that take has just leased,
-	// but whose rows are not in held yet.
+	// leasing is a lock that take, share and settle hold. It keeps settle from releasing buckets that take has just
+	// leased, but whose rows are not in held yet. And it keeps take from delivering a row whose predecessor share is
+	// taking back.
 	leasing   *semaphore.Weighted
-	hasLeases bool // buckets may be leased; guarded by leasing
+	hasLeases bool // buckets may be leased, or rows marked; guarded by leasing
 
 	mu       sync.Mutex
 	held     map[int64]*broker.Delivery // by row id, until the row is nacked or deleted
 	inLane   map[int64]int              // by lane, the deliveries that are neither acked nor nacked
 	acked    []int64                    // the ids of the rows that are acked but not yet deleted
+	marked   map[int64]time.Time        // by id, the rows that are or are to be marked as running, and when that was last stored
+	changed  bool                       // settle has something new to store
+	sharer   sourcelink.Sharer          // the consumer; nil before the first Receive
 	recall   chan struct{}              // is closed, and then replaced, to revoke all current deliveries
 	flow     broker.Flow                // whether the consumer runs, pauses or stops
 	returned bool                       // deliveries were nacked or revoked, so pass is outdated
@@ -73,7 +77,8 @@ func newJobSource(r *relay, destination string) *jobSource {
 	return &jobSource{
 		relay: r, lease: driver.OutboxLease{Destination: destination, Token: token, For: jobLease},
 		offers: make(chan struct{}), settled: make(chan struct{}, 1), hasRoom: make(chan struct{}, 1), closed: make(chan struct{}),
-		leasing: semaphore.NewWeighted(1), held: map[int64]*broker.Delivery{}, inLane: map[int64]int{}, recall: make(chan struct{}),
+		leasing: semaphore.NewWeighted(1), held: map[int64]*broker.Delivery{}, inLane: map[int64]int{}, marked: map[int64]time.Time{},
+		recall: make(chan struct{}),
 	}
 }
 
@@ -109,8 +114,8 @@ func (s *jobSource) Describe(context.Context) broker.Description {
 // counted updates PendingSince from a count of the outbox's backlog. at is the time at which the count began.
 func (s *jobSource) counted(at time.Time, backlog []driver.OutboxBacklog) {
 	for _, b := range backlog {
-		if b.Destination == s.lease.Destination && b.Oldest.Before(at) {
-			at = b.Oldest
+		if b.Destination == s.lease.Destination {
+			at = timestamp.Earliest(at, timestamp.Earliest(b.Oldest, b.FirstAdded))
 		}
 	}
 	s.mu.Lock()
@@ -129,7 +134,10 @@ func (s *jobSource) PendingSince() time.Time {
 
 // Receive implements broker.Source.
 func (s *jobSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery, error) {
-	sourcelink.Compete(ctx) // Other processes read the same rows, so the consumer should take only what it can run soon.
+	sharer := sourcelink.Share(ctx) // Other processes read the same rows, so the consumer should take only what it can run soon.
+	s.mu.Lock()
+	s.sharer = sharer
+	s.mu.Unlock()
 	for backoff := (retry.Backoff{Most: maxOutageDelay}); ctx.Err() == nil; {
 		batch, err := s.next(ctx, min(limit, s.relay.cfg.BatchSize))
 		var deliveries []*broker.Delivery
@@ -152,28 +160,13 @@ func (s *jobSource) Receive(ctx context.Context, limit int) ([]*broker.Delivery,
 func (s *jobSource) awaitRows(ctx context.Context) bool {
 	select {
 	case <-s.offers:
-		s.pass = cmp.Or(s.pass, &pass{})
-		s.passEnd = s.nextScan // The next call of next scans again, unless the last scan was long and is too recent.
+		s.scan.noteOffer()
 	case <-s.hasRoom:
 	case <-ctx.Done():
 	case <-s.closed:
 		return false
 	}
 	return true
-}
-
-// next returns the rows to take now. It skips the rows of full lanes, because they would fill the consumer's queue and
-// keep the other lanes waiting.
-func (s *jobSource) next(ctx context.Context, limit int) ([]driver.OutboxEntry, error) {
-	if s.pass == nil || s.relay.pauses.of(s.lease.Destination) != nil { // no rows found yet, or paused by an operator
-		return nil, nil
-	}
-	if err := s.scanIfOutdated(ctx); err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.pass.nextExcept(limit, s.isFull), nil
 }
 
 // isFull reports whether a lane has as many deliveries in progress as it may have. The caller holds s.mu.
@@ -186,6 +179,12 @@ func (s *jobSource) take(ctx context.Context, batch []driver.OutboxEntry) ([]*br
 		return nil, err
 	}
 	defer s.leasing.Release(1)
+	s.mu.Lock()
+	isOutdated := s.returned
+	s.mu.Unlock()
+	if isOutdated { // An earlier row of one of the batch's lanes may have come back.
+		return nil, nil
+	}
 	s.hasLeases = true
 	ctx, cancel := retry.Outlast(ctx, settleGrace) // If a stop interrupted the call, the buckets could stay leased.
 	defer cancel()
@@ -198,66 +197,16 @@ func (s *jobSource) take(ctx context.Context, batch []driver.OutboxEntry) ([]*br
 		return nil, err
 	}
 	s.relay.health.database(ctx, s.lease.Destination, nil)
-	if len(leased.Buckets) > 0 && len(leased.Rows) < len(batch) {
-		adapter.Notify(s.settled) // A bucket may have no row left.
-	}
-	taken := make(map[int64]bool, len(batch))
-	for _, row := range batch {
-		taken[row.ID] = true
-	}
-	// Remove the batch from the pass, and also all rows of the buckets that another process has.
-	s.pass.remove(batch, func(row driver.OutboxEntry) bool {
-		return taken[row.ID] || !slices.Contains(leased.Buckets, row.Bucket())
-	})
 	s.relay.expected.remove(leased.Rows)
-	return s.deliver(context.WithoutCancel(ctx), leased.Rows), nil
-}
-
-// scanIfOutdated scans the table again if the pass is outdated, and builds a new pass from the rows that are not in
-// progress. It leaves out each lane that has a revoked delivery, because that lane has to wait for the delivery's nack.
-func (s *jobSource) scanIfOutdated(ctx context.Context) error {
-	s.mu.Lock()
-	isOutdated := s.returned || time.Now().After(s.passEnd)
-	s.returned = false
-	s.mu.Unlock()
-	if !isOutdated {
-		return nil
-	}
-	s.passEnd = time.Time{} // If the scan fails, the pass stays outdated.
-	retry.Sleep(ctx, s.pacer.Rest(ctx))
-	started := time.Now()
-	var rows []driver.OutboxEntry
-	err := s.relay.call(ctx, s.lease.Destination, func(ctx context.Context) (err error) {
-		rows, err = s.relay.store.ScanOutbox(ctx, s.lease.Destination, scanLimit+min(s.inBusyLanes, maxDelayedRows), &s.pacer)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	s.relay.health.database(ctx, s.lease.Destination, nil)
-	took := time.Since(started)
-	// The slower the scan was, the longer its result is used. After an extended scan, the next one has to wait too.
-	s.passEnd = time.Now().Add(max(maxPassTime, passPerScan*took))
-	s.nextScan = time.Time{}
-	if len(rows) > scanLimit {
-		s.nextScan = time.Now().Add(restPerScan * took)
-	}
+	rows := s.scan.noteLeased(batch, leased)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.inBusyLanes = 0
-	for _, row := range rows {
-		if s.inLane[row.Lane] > 0 && s.held[row.ID] == nil {
-			s.inBusyLanes++
-		}
+	mayHaveEmptyBucket := len(leased.Buckets) > 0 && len(rows) < len(batch)
+	s.changed = s.changed || mayHaveEmptyBucket
+	if mayHaveEmptyBucket || len(s.held) == 0 { // Without deliveries, keep sleeps for long.
+		adapter.Notify(s.settled)
 	}
-	revoked := map[int64]bool{}
-	for _, d := range s.held {
-		if d.Recalled() {
-			revoked[rowOf(d).Lane] = true
-		}
-	}
-	s.pass = newPass(slices.DeleteFunc(rows, func(row driver.OutboxEntry) bool { return s.held[row.ID] != nil || revoked[row.Lane] }))
-	return nil
+	return s.deliver(context.WithoutCancel(ctx), rows), nil
 }
 
 // rowOf returns the outbox row of a delivery that deliver has made.
@@ -266,10 +215,8 @@ func rowOf(d *broker.Delivery) driver.OutboxEntry {
 	return row
 }
 
-// deliver converts leased rows into deliveries, and notes them as in progress.
+// deliver converts leased rows into deliveries, and notes them as in progress. The caller holds s.mu.
 func (s *jobSource) deliver(ctx context.Context, rows []driver.OutboxRecord) []*broker.Delivery {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	deliveries := make([]*broker.Delivery, len(rows))
 	for i := range rows {
 		row := &rows[i]
@@ -306,8 +253,8 @@ func (s *jobSource) Ack(_ context.Context, d *broker.Delivery) error {
 	return nil
 }
 
-// Nack implements broker.Settler. It ignores the delay. A consumer nacks only after a revocation or when it stops, and
-// never with a delay.
+// Nack implements broker.Settler. It ignores the delay. A consumer nacks only after a revocation, when it is busy
+// or when it stops, and never with a delay.
 func (s *jobSource) Nack(_ context.Context, d *broker.Delivery, _ time.Duration) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -327,53 +274,8 @@ func (s *jobSource) finish(d *broker.Delivery) {
 	case maxPerLane - 1: // The lane was full until now.
 		adapter.Notify(s.hasRoom)
 	}
+	s.changed = true
 	adapter.Notify(s.settled)
-}
-
-// keep deletes the acked rows and renews the leases, until ctx is canceled.
-func (s *jobSource) keep(ctx context.Context) {
-	for retry.SleepOrWake(ctx, jobLease/3, s.settled) {
-		for backoff := (retry.Backoff{Most: time.Second}); s.settle(ctx) != nil; {
-			if !backoff.Sleep(ctx) {
-				return
-			}
-		}
-		retry.Sleep(ctx, settleRest)
-	}
-}
-
-// settle deletes the acked rows, renews the leases of the buckets that still have an unsettled delivery, and releases
-// the other buckets.
-func (s *jobSource) settle(ctx context.Context) error {
-	_ = s.leasing.Acquire(context.WithoutCancel(ctx), 1) // Receive holds it only for one call of the store.
-	defer s.leasing.Release(1)
-	if !s.hasLeases {
-		return nil
-	}
-	s.mu.Lock()
-	result := driver.OutboxResult{Published: slices.Sorted(slices.Values(s.acked))}
-	for id, d := range s.held {
-		if _, isAcked := slices.BinarySearch(result.Published, id); !isAcked {
-			result.Keep |= 1 << rowOf(d).Bucket()
-		}
-	}
-	s.mu.Unlock()
-	err := s.relay.call(ctx, s.lease.Destination, func(ctx context.Context) error { return s.relay.store.SettleOutbox(ctx, s.lease, result) })
-	if err != nil {
-		return err
-	}
-	s.hasLeases = result.Keep != 0
-	s.relay.health.database(ctx, s.lease.Destination, nil)
-	if len(result.Published) > 0 {
-		s.relay.health.published(ctx, s.lease.Destination, len(result.Published), noneFail)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.acked = s.acked[len(result.Published):]
-	for _, id := range result.Published {
-		delete(s.held, id)
-	}
-	return nil
 }
 
 // Close implements broker.Source. The consumer has settled every delivery before.

@@ -19,7 +19,7 @@ const (
 )
 
 // pass holds the rows that one scan of the outbox has found and that are still to be sent. They are grouped by bucket,
-// and ordered by id. A lane is a sequence of messages that must be sent in order, and a bucket is a group of lanes that
+// and each lane by id. A lane is a sequence of messages that must be sent in order, and a bucket is a group of lanes that
 // one relay leases at a time.
 //
 // The scan reads one snapshot. If it sees a message, it also sees all unpublished messages that were
@@ -31,10 +31,26 @@ type pass struct {
 
 func newPass(rows []driver.OutboxEntry) *pass {
 	p := &pass{}
+	p.add(rows)
+	return p
+}
+
+// add appends rows from one snapshot, which are ordered by id. The pass must have no other rows of their lanes.
+func (p *pass) add(rows []driver.OutboxEntry) {
 	for _, row := range rows {
 		p.buckets[row.Bucket()] = append(p.buckets[row.Bucket()], row)
 	}
-	return p
+}
+
+// lanes returns the set of the lanes that have rows in the pass.
+func (p *pass) lanes() map[int64]bool {
+	all := map[int64]bool{}
+	for _, rows := range p.buckets {
+		for _, row := range rows {
+			all[row.Lane] = true
+		}
+	}
+	return all
 }
 
 // next returns up to limit rows and leaves them in the pass. It starts with the bucket that has the

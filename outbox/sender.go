@@ -24,6 +24,8 @@ const (
 	// maxThrottlePause limits how long a whole destination pauses when it is throttled, because the quota may be that
 	// of only one broker in the cluster.
 	maxThrottlePause = time.Second
+	// sweepsPerPass limits the pages that findLaterLanes reads at once.
+	sweepsPerPass = 10
 )
 
 // sender publishes the messages of one destination. It scans the table, and sends the rows in batches. For each batch
@@ -40,6 +42,7 @@ type sender struct {
 	due         dueLanes                         // the lanes that have scheduled messages due; shared with moveDue
 	target      atomic.Pointer[broker.Publisher] // publisher, for the heartbeat; nil until its target is registered
 	delayed     delayedLanes                     // the lanes that wait after a temporary failure
+	sweep       sweep                            // finds the lanes behind a scan that a few lanes have filled
 	pacer       retry.PollPacer                  // limits the rate of expensive scans
 
 	requestTimeout time.Duration // the publisher's own timeout, as reported with a failure
@@ -100,6 +103,9 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 	}
 	scanTime := time.Since(started)
 	scanIsFull := len(rows) == limit
+	if err := s.findLaterLanes(ctx, rows, scanIsFull); err != nil {
+		return false, err
+	}
 	rows = s.delayed.filter(rows, s.policy.limit)
 	// If rows of delayed lanes have filled the scan, the next scan gets a higher limit and can find more.
 	more = scanIsFull && s.delayed.scanLimit() > limit
@@ -134,6 +140,37 @@ func (s *sender) sendPass(ctx context.Context) (more bool, err error) {
 		}
 	}
 	return more, nil
+}
+
+// findLaterLanes keeps a few long lanes from delaying the others. If they have filled a scan, and are too few to fill a
+// batch, it looks for other lanes behind that scan. Those are then sent ahead of the backlog, like due messages.
+func (s *sender) findLaterLanes(ctx context.Context, scanned []driver.OutboxEntry, scanIsFull bool) error {
+	inScan := map[int64]bool{}
+	for i := 0; scanIsFull && i < len(scanned) && len(inScan)*maxPerLane < s.cfg.BatchSize; i++ {
+		inScan[scanned[i].Lane] = true
+	}
+	if !scanIsFull || len(inScan)*maxPerLane >= s.cfg.BatchSize || s.policy.down() {
+		s.sweep = sweep{}
+		return nil
+	}
+	if time.Since(s.sweep.rewoundAt) < maxPassTime {
+		return nil
+	}
+	s.sweep.rewind()
+	found := map[int64]bool{}
+	for page := 0; page < sweepsPerPass && !s.sweep.isAtEnd && len(found) < maxDueLanes; page++ {
+		err := s.sweep.advance(ctx, s.relay, s.destination, func(row driver.OutboxEntry) bool {
+			if !inScan[row.Lane] {
+				found[row.Lane] = true
+				s.due.add(row.Lane)
+			}
+			return len(found) < maxDueLanes
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitRetry reports whether another scan is needed because the pass has skipped rows of delayed lanes (lanes that wait

@@ -287,6 +287,12 @@ func (w *workload[Tx]) relay() {
 	_, err = w.store.LeaseOutbox(ctx, lease, entries)
 	w.called(err)
 	w.called(w.store.SettleOutbox(ctx, lease, driver.OutboxResult{Published: []int64{entries[0].ID}, Refused: entries[1].ID}))
+	_, err = w.store.SweepOutbox(ctx, destination, entries[0].ID, 10)
+	w.called(err)
+	_, err = w.store.ScanJobLanes(ctx, driver.JobDestination("reminder"), []int64{1, 2}, 10)
+	w.called(err)
+	ids := []int64{entries[2].ID} // The lease has ended, so nothing changes.
+	w.called(w.store.SettleOutbox(ctx, lease, driver.OutboxResult{Running: ids, Finished: ids, Returned: ids}))
 }
 
 func must(tb testing.TB, err error) {

@@ -71,6 +71,14 @@ type OutboxQueue interface {
 	// leases.
 	ScanOutbox(ctx context.Context, destination string, limit int, pacer *retry.PollPacer) ([]OutboxEntry, error)
 
+	// SweepOutbox returns the ID and Lane of up to limit rows without a RetryAt whose ids are above afterID, by id. It
+	// only shows which lanes have rows: a lane may have earlier ones, which were not committed when an earlier call ran.
+	SweepOutbox(ctx context.Context, destination string, afterID int64, limit int) ([]OutboxEntry, error)
+
+	// ScanJobLanes returns the oldest rows of each of the lanes, up to perLane of each, by id and from one snapshot.
+	// destination must be that of a job. On PostgreSQL without Citus, it reads no other rows.
+	ScanJobLanes(ctx context.Context, destination string, lanes []int64, perLane int) ([]OutboxEntry, error)
+
 	// LeaseOutbox leases the buckets of the given rows, except those that are under an unexpired lease. It returns the
 	// buckets that it has leased and, ordered by id, those of the rows that are in these buckets and still ready.
 	LeaseOutbox(ctx context.Context, lease OutboxLease, rows []OutboxEntry) (OutboxBatch, error)
@@ -109,6 +117,9 @@ type OutboxEntry struct {
 	Lane int64
 	// Size is the stored size of the key, headers and body in bytes.
 	Size int
+	// Running means that the row is a job that was settled as OutboxResult.Running, and that this has not expired.
+	// The scans and LeaseOutbox set it.
+	Running bool
 }
 
 // Bucket returns the bucket of the row's lane.
@@ -188,6 +199,12 @@ type OutboxResult struct {
 	AlsoRefused []OutboxRefusal
 	// Keep has the bit 1 << bucket for each bucket whose lease is renewed instead of released.
 	Keep int64
+
+	// Running lists jobs that are in progress. The store marks them with the lease's token, for the lease's duration,
+	// so that other processes can leave them out after their buckets are released. The remaining lists are for jobs
+	// that were marked: the store deletes those in Finished, and removes the mark of those in Returned. All three
+	// apply to a row only if it, or its bucket, has the token.
+	Running, Finished, Returned []int64
 }
 
 // OutboxRefusal is a row that the broker has rejected, as described at OutboxResult.Refused.
@@ -202,8 +219,11 @@ type OutboxBacklog struct {
 	Destination string
 	// Messages counts all of them, and Refused those that the broker has rejected.
 	Messages, Refused int64
-	// Oldest is when the first of them was added, by the database's clock. It is zero without messages.
+	// Oldest is when the first of them was added, by the database's clock. It is zero without messages. A running job
+	// and the later jobs of its lane do not wait for a process, and count as added at the time of the count.
 	Oldest time.Time
+	// FirstAdded is what Oldest would be without that exception. It is zero unless a job of the destination is running.
+	FirstAdded time.Time
 }
 
 // ScheduledBacklog describes the rows of a destination that a ScheduleQueue has not moved yet.

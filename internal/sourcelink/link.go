@@ -19,6 +19,8 @@ type Link struct {
 	BeginPacing func(leastRequest int) func() Demand
 	// SetRoundTrip is set together with BeginPacing. See TellRoundTrip.
 	SetRoundTrip func(time.Duration)
+	// Sharer is for a source that takes messages back from a busy consumer. See Share.
+	Sharer Sharer
 	// Keeper stores the sources' offsets in the consumer's database. It is nil if the consumer stores none.
 	Keeper checkpoint.Keeper
 

@@ -142,6 +142,11 @@ const (
 	laneIsHeld = `((select 1 from @inbox_outbox as h {indexed-by inbox_outbox_held}
   where h.destination = o.destination and {held-lane} = o.lane and h.retry_at is not null {route h.tenant = o.tenant} limit 1) is not null)`
 
+	// noLaneIsHeld is true if destination $1 has no rejected row, as is usual. It is evaluated once, and then saves the
+	// look-up of laneIsHeld for each row.
+	noLaneIsHeld = `(select {held-lane} from @inbox_outbox as h {indexed-by inbox_outbox_held}
+  where h.destination = $1 and {held-lane} >= 0 and h.retry_at is not null order by {held-lane} limit 1) is null`
+
 	// queuedRows selects the rows without a retry_at, and dueRefusals the rejected rows whose retry is due. Both need
 	// the destination appended.
 	queuedRows  = `from @inbox_outbox as o {indexed-by inbox_outbox_queue} where o.retry_at is null and o.destination = `
@@ -155,6 +160,12 @@ const (
 
 	outboxSize = `coalesce(length(o.body), 0) + coalesce(length(o.headers), 0) + coalesce(length(o.broker_key), 0)`
 
+	// isRunning is true for a job that a process has marked as in progress.
+	isRunning = `(o.run_until is not null and o.run_until > {start})`
+
+	// entryColumns are the columns of entryDest.
+	entryColumns = `o.id, o.lane, ` + outboxSize + ` as size, ` + isRunning + ` as running`
+
 	outboxColumns = `o.id, o.lane, o.tenant, o.consumer, o.message_key, o.destination, o.message_id, o.broker_key, o.created_at,
   o.attempts, o.error, o.retry_at, o.job_key`
 )
@@ -162,13 +173,62 @@ const (
 // leasedIDs selects the rows of destination $1 whose ids are in the list $3, whose buckets are leased with token $2,
 // and that were not rejected meanwhile. $4 and $5 are the lowest and the highest id. They limit the scan if the plan
 // uses the list only as a filter.
-var leasedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3} and o.id between $4 and $5
-  and o.lane % ` + strconv.Itoa(driver.OutboxBuckets) + ` {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
+var leasedIDs = listedIDs + ` and ` + inLeasedBucket
+
+// ownedIDs is like leasedIDs, and also selects the jobs that were marked as running with token $2.
+var ownedIDs = listedIDs + ` and (o.run_token = $2 or ` + inLeasedBucket + `)`
+
+const listedIDs = `o.destination = $1 and o.retry_at is null and o.id {in-ids $3} and o.id between $4 and $5`
+
+var inLeasedBucket = `o.lane % ` + strconv.Itoa(driver.OutboxBuckets) +
+	` {in select l.bucket from @inbox_outbox_leases as l where l.destination = $1 and l.token = $2}`
 
 // leasedArgs returns the arguments of leasedIDs, followed by more. ids must not be empty.
 func leasedArgs(lease driver.OutboxLease, ids []int64, more ...any) []any {
 	return append([]any{lease.Destination, lease.Token, IDList(ids), slices.Min(ids), slices.Max(ids)}, more...)
 }
+
+const (
+	// wideGap is a distance between two ids that is cheaper to skip with a further statement than to read through.
+	wideGap = 1000
+	// maxIDRanges limits those statements.
+	maxIDRanges = 4
+)
+
+// idRanges sorts ids, and splits them at their widest gaps. A plan may read all rows between the lowest and the highest
+// id of leasedIDs, and one batch can have rows from both ends of a long backlog.
+func idRanges(ids []int64) (ranges [][]int64) {
+	if len(ids) == 0 {
+		return nil
+	}
+	ids = slices.Sorted(slices.Values(ids))
+	gapBefore := func(i int) int64 { return ids[i] - ids[i-1] }
+	var cuts []int
+	for i := 1; i < len(ids); i++ {
+		if gapBefore(i) >= wideGap {
+			cuts = append(cuts, i)
+		}
+	}
+	slices.SortFunc(cuts, func(a, b int) int { return cmp.Compare(gapBefore(b), gapBefore(a)) })
+	cuts = cuts[:min(len(cuts), maxIDRanges-1)]
+	slices.Sort(cuts)
+	start := 0
+	for _, end := range append(cuts, len(ids)) {
+		ranges = append(ranges, ids[start:end])
+		start = end
+	}
+	return ranges
+}
+
+// forIDs returns the statements that run sql for ids, with the arguments of leasedArgs.
+func forIDs(sql string, lease driver.OutboxLease, ids []int64, more ...any) (all []Statement) {
+	for _, part := range idRanges(ids) {
+		all = append(all, statement(sql, leasedArgs(lease, part, more...)...))
+	}
+	return all
+}
+
+func entryDest(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size, &e.Running} }
 
 func outboxDest(r *driver.OutboxRecord) []any {
 	return []any{
@@ -222,8 +282,11 @@ func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int, p
 	return call(ctx, s, "scan the outbox", func(ctx context.Context) (entries []driver.OutboxEntry, err error) {
 		release := Change{Table: "inbox_outbox", As: "r", Hint: `{indexed-by inbox_outbox_due}`, Set: `retry_at = null`,
 			Where: `{found-by from @inbox_outbox as f where ` + isReleased + ` order by retry_at} {filter ` + isReleased + `}`}.With(destination, limit)
-		scan := collect(statement(`select o.id, o.lane, `+outboxSize+` `+queuedRows+`$1 and not `+laneIsHeld+` order by o.id limit $2`, destination, limit),
-			&entries, func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane, &e.Size} })
+		isReady := `not ` + laneIsHeld
+		if !s.Sharded() {
+			isReady = `(` + noLaneIsHeld + ` or ` + isReady + `)`
+		}
+		scan := collect(statement(`select `+entryColumns+` `+queuedRows+`$1 and `+isReady+` order by o.id limit $2`, destination, limit), &entries, entryDest)
 		if !s.db.Dialect().Embedded {
 			search := s.newSearch(pacer)
 			err = search.write(ctx, statement(`{read-by-index}`), release, scan)
@@ -238,6 +301,41 @@ func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int, p
 		if err == nil {
 			err = s.db.Read(ctx, scan)
 		}
+		return entries, err
+	})
+}
+
+// SweepOutbox implements [driver.OutboxQueue].
+func (s *Store) SweepOutbox(ctx context.Context, destination string, afterID int64, limit int) ([]driver.OutboxEntry, error) {
+	return call(ctx, s, "sweep the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
+		return Query(ctx, s.readByIndex, statement(`select o.id, o.lane `+queuedRows+`$1 and o.id > $2 order by o.id {limit $3}`, destination, afterID, limit),
+			func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane} })
+	})
+}
+
+// These select the first $3 rows of each of the lanes $2.
+const (
+	// jobLanesByIndex repeats the condition of the index inbox_outbox_jobs, which only PostgreSQL has.
+	jobLanesByIndex = `select e.* from {list $2 id bigint} as t cross join lateral (select ` + entryColumns + ` from @inbox_outbox as o
+  where o.destination = $1 and o.destination like 'job:%' and o.lane = t.id order by o.id {limit $3}) as e`
+
+	// jobLanesByRank reads all rows of the destination.
+	jobLanesByRank = `select e.id, e.lane, e.size, e.running from (select ` + entryColumns + `, row_number() over (partition by o.lane order by o.id) as place
+  ` + queuedRows + `$1 and o.lane {in-ids $2}) as e where e.place <= $3`
+)
+
+// ScanJobLanes implements [driver.OutboxQueue].
+func (s *Store) ScanJobLanes(ctx context.Context, destination string, lanes []int64, perLane int) ([]driver.OutboxEntry, error) {
+	if len(lanes) == 0 {
+		return nil, nil
+	}
+	return call(ctx, s, "scan lanes of jobs", func(ctx context.Context) ([]driver.OutboxEntry, error) {
+		sql := jobLanesByRank
+		if s.db.Dialect().isPostgres() && !s.Sharded() {
+			sql = jobLanesByIndex
+		}
+		entries, err := Query(ctx, s.readByIndex, statement(sql, destination, IDList(lanes), perLane), entryDest)
+		slices.SortFunc(entries, func(a, b driver.OutboxEntry) int { return cmp.Compare(a.ID, b.ID) })
 		return entries, err
 	})
 }
@@ -264,13 +362,21 @@ func (s *Store) LeaseOutbox(ctx context.Context, lease driver.OutboxLease, rows 
 		}
 	}
 	return call(ctx, s, "lease outbox rows", func(ctx context.Context) (b driver.OutboxBatch, err error) {
-		err = s.write(ctx, statement(`{read-by-index}`),
+		statements := []Statement{
+			statement(`{read-by-index}`),
 			collect(statement(leaseBuckets, lease.Destination, lease.Token, IDList(buckets), lease.For.Microseconds()).named(LeaseBuckets),
 				&b.Buckets, func(bucket *int) []any { return []any{bucket} }),
-			collect(statement(`select `+outboxColumns+`, o.headers, o.body from @inbox_outbox as o {outbox-by-id}
-where `+leasedIDs+` and not `+laneIsHeld, leasedArgs(lease, ids)...), &b.Rows, func(r *driver.OutboxRecord) []any {
-				return append(outboxDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
+		}
+		reads := forIDs(`select `+outboxColumns+`, o.headers, o.body, `+isRunning+` from @inbox_outbox as o {outbox-by-id}
+where `+leasedIDs+` and not `+laneIsHeld, lease, ids)
+		parts := make([][]driver.OutboxRecord, len(reads))
+		for i, read := range reads {
+			statements = append(statements, collect(read, &parts[i], func(r *driver.OutboxRecord) []any {
+				return append(outboxDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body), &r.Running)
 			}))
+		}
+		err = s.write(ctx, statements...)
+		b.Rows = slices.Concat(parts...)
 		slices.SortFunc(b.Rows, func(a, b driver.OutboxRecord) int { return cmp.Compare(a.ID, b.ID) })
 		return b, err
 	})
@@ -290,10 +396,7 @@ where destination = $1 and token = $2`
 // lost the batch's rows, new rows may have their ids, but the lease is then lost too.
 func (s *Store) SettleOutbox(ctx context.Context, lease driver.OutboxLease, r driver.OutboxResult) error {
 	statements := []Statement{statement(`{read-by-index}`)}
-	if len(r.Published) > 0 {
-		statements = append(statements, statement(`delete from @inbox_outbox as o {outbox-by-id} where `+leasedIDs,
-			leasedArgs(lease, r.Published)...))
-	}
+	statements = append(statements, forIDs(`delete from @inbox_outbox as o {outbox-by-id} where `+leasedIDs, lease, r.Published)...)
 	for _, row := range append([]driver.OutboxRefusal{{ID: r.Refused, Error: r.Error, RetryIn: r.RetryIn}}, r.AlsoRefused...) {
 		if row.ID == 0 {
 			continue
@@ -302,17 +405,39 @@ func (s *Store) SettleOutbox(ctx context.Context, lease driver.OutboxLease, r dr
 set attempts = o.attempts + 1, error = $6, retry_at = {now} + {interval $7} where `+leasedIDs,
 			leasedArgs(lease, []int64{row.ID}, column.Text(row.Error, maxError), row.RetryIn.Microseconds())...))
 	}
+	statements = append(statements, settleMarks(lease, &r)...)
 	statements = append(statements, statement(settleBuckets, lease.Destination, lease.Token, r.Keep, lease.For.Microseconds()))
 	return s.db.Call(ctx, "settle outbox rows", func(ctx context.Context) error { return s.write(ctx, statements...) })
 }
 
-// CountOutbox implements [driver.OutboxQueue].
+// settleMarks returns the statements for the jobs that are or were marked as running.
+func settleMarks(lease driver.OutboxLease, r *driver.OutboxResult) []Statement {
+	const update = `update @inbox_outbox as o {outbox-by-id} set `
+	return slices.Concat(
+		forIDs(`delete from @inbox_outbox as o {outbox-by-id} where `+ownedIDs, lease, r.Finished),
+		forIDs(update+`run_token = null, run_until = null where `+ownedIDs, lease, r.Returned),
+		forIDs(update+`run_token = $2, run_until = {now} + {interval $6} where `+ownedIDs, lease, r.Running, lease.For.Microseconds()))
+}
+
+// oldestOfLanes returns the time of the oldest row of destination $1 in a lane without a running job, or else the
+// current time.
+const oldestOfLanes = `select coalesce(min(l.added), {start}) from (select min(o.created_at) as added, max(o.run_until) as run_until
+  from @inbox_outbox as o where o.destination = $1 group by o.lane) as l where l.run_until is null or l.run_until <= {start}`
+
+// CountOutbox implements [driver.OutboxQueue]. A destination that has a running job needs a second query.
 func (s *Store) CountOutbox(ctx context.Context) ([]driver.OutboxBacklog, error) {
 	return call(ctx, s, "count the outbox", func(ctx context.Context) ([]driver.OutboxBacklog, error) {
-		return Query(ctx, s.db.Read, statement(`select destination, count(*), count(*) filter (where attempts > 0), min(created_at)
+		all, err := Query(ctx, s.db.Read, statement(`select destination, count(*), count(*) filter (where attempts > 0), min(created_at),
+  case when max(run_until) > {start} then min(created_at) end
 from @inbox_outbox group by destination order by destination`), func(b *driver.OutboxBacklog) []any {
-			return []any{&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest)}
+			return []any{&b.Destination, &b.Messages, &b.Refused, (*column.Time)(&b.Oldest), (*column.Time)(&b.FirstAdded)}
 		})
+		for i := 0; i < len(all) && err == nil; i++ {
+			if b := &all[i]; !b.FirstAdded.IsZero() {
+				err = s.db.Read(ctx, statement(oldestOfLanes, b.Destination).Scan((*column.Time)(&b.Oldest)))
+			}
+		}
+		return all, err
 	})
 }
 

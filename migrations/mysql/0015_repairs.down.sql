@@ -81,3 +81,9 @@ prepare ackafter_ddl from @ackafter_ddl;
 execute ackafter_ddl;
 deallocate prepare ackafter_ddl;
 drop table if exists inbox_schedules;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'run_token'),
+    'alter table inbox_outbox drop column run_token, drop column run_until', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;

@@ -109,5 +109,13 @@ create table if not exists inbox_schedules (
     next_slot  bigint         not null
 ) engine = InnoDB row_format = dynamic;
 
+-- Set while a process runs a slow job. The process renews them like the lease of a bucket, with the same token.
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'run_token'),
+    'alter table inbox_outbox add column run_token bigint, add column run_until bigint', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+
 -- Column version is the last migration that a release must know.
 update inbox_schema set version = 13, applied = 15 where only_row = 1;

@@ -49,5 +49,11 @@ create table inbox_schedules (
     next_slot  timestamptz not null
 );
 
+-- Set while a process runs a slow job. The process renews them like the lease of a bucket, with the same token.
+alter table inbox_outbox add column run_token bigint;
+alter table inbox_outbox add column run_until timestamptz;
+-- Finds the jobs of a lane behind a backlog. It has no entries for other messages.
+create index inbox_outbox_jobs on inbox_outbox (destination, lane, id) where destination like 'job:%';
+
 -- Column version is the last migration that a release must know.
 update inbox_schema set version = 13, applied = 15;

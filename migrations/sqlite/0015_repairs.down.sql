@@ -20,4 +20,6 @@ alter table inbox_parked drop column cause_key;
 alter table inbox_outbox drop column job_key;
 alter table inbox_scheduled drop column job_key;
 drop table inbox_schedules;
+alter table inbox_outbox drop column run_token;
+alter table inbox_outbox drop column run_until;
 update inbox_schema set version = 13, applied = 14;

@@ -49,5 +49,9 @@ create table inbox_schedules (
     next_slot  integer not null
 );
 
+-- Set while a process runs a slow job. The process renews them like the lease of a bucket, with the same token.
+alter table inbox_outbox add column run_token integer;
+alter table inbox_outbox add column run_until integer;
+
 -- Column version is the last migration that a release must know.
 update inbox_schema set version = 13, applied = 15;

@@ -22,6 +22,8 @@ func schedulerRules[Tx any]() []storeRule[Tx] {
 		{name: "a timer is replaced or cancelled until it is due", run: replaceTimers[Tx]},
 		{name: "a repair revises only the waiting rows of its key", run: reviseScheduled[Tx]},
 		{name: "settling renews the leases that are kept", run: keepLeases[Tx]},
+		{name: "a running job is marked beyond its bucket's lease", run: markRunning[Tx]},
+		{name: "lanes are found behind a backlog", run: findLanes[Tx]},
 		{name: "scheduled rows are erased", run: eraseScheduled[Tx]},
 	}
 }
@@ -240,6 +242,58 @@ func keepLeases[Tx any](s *storeSuite[Tx]) {
 	second, secondErr := s.Store.LeaseOutbox(s.ctx, driver.OutboxLease{Destination: "orders", Token: 2, For: time.Hour}, buckets)
 	if err = errors.Join(err, secondErr); err != nil || !slices.Equal(second.Buckets, []int{1}) {
 		s.Errorf("another relay has got the buckets %v, %v", second.Buckets, err)
+	}
+}
+
+// addJobs adds a job in each of the lanes, and returns their destination and their rows.
+func (s *storeSuite[Tx]) addJobs(lanes ...int64) (string, []driver.OutboxEntry) {
+	s.Helper()
+	destination := driver.JobDestination("mail")
+	var rows []driver.OutboxRecord
+	for i, lane := range lanes {
+		rows = append(rows, driver.OutboxRecord{Lane: lane, Destination: destination, Message: broker.Message{ID: fmt.Sprint(i)}})
+	}
+	s.own(func(tx Tx) error { return s.Store.AddOutbox(s.ctx, tx, rows) })
+	entries, err := s.Store.ScanOutbox(s.ctx, destination, 100, nil)
+	if err != nil || len(entries) != len(lanes) {
+		s.Fatalf("scanned %v, %v", entries, err)
+	}
+	return destination, entries
+}
+
+// After its bucket is released, a running job is visible as such, and can still be settled with the token that has
+// marked it.
+func markRunning[Tx any](s *storeSuite[Tx]) {
+	destination, rows := s.addJobs(1, 1+driver.OutboxBuckets, 1+2*driver.OutboxBuckets)
+	first := driver.OutboxLease{Destination: destination, Token: 1, For: time.Hour}
+	second := driver.OutboxLease{Destination: destination, Token: 2, For: time.Hour}
+	_, err := s.Store.LeaseOutbox(s.ctx, first, rows)
+	err = errors.Join(err, s.Store.SettleOutbox(s.ctx, first, driver.OutboxResult{Running: []int64{rows[0].ID, rows[1].ID}}))
+	got, leaseErr := s.Store.LeaseOutbox(s.ctx, second, rows)
+	if err = errors.Join(err, leaseErr); err != nil || len(got.Rows) != 3 || !got.Rows[0].Running || !got.Rows[1].Running || got.Rows[2].Running {
+		s.Fatalf("another process has got %+v, %v", got, err)
+	}
+	backlog, err := s.Store.CountOutbox(s.ctx)
+	if err != nil || len(backlog) != 1 || !backlog[0].Oldest.Equal(got.Rows[2].Message.Time) || !backlog[0].FirstAdded.Equal(got.Rows[0].Message.Time) {
+		s.Errorf("the backlog is %+v, %v", backlog, err)
+	}
+	err = s.Store.SettleOutbox(s.ctx, first, driver.OutboxResult{Finished: []int64{rows[0].ID, rows[2].ID}, Returned: []int64{rows[1].ID}})
+	left, scanErr := s.Store.ScanOutbox(s.ctx, destination, 100, nil)
+	if err = errors.Join(err, scanErr); err != nil || !slices.Equal(left, rows[1:]) {
+		s.Errorf("%v are left, %v; want %v", left, err, rows[1:])
+	}
+}
+
+// SweepOutbox pages through the rows, and ScanJobLanes limits each lane separately.
+func findLanes[Tx any](s *storeSuite[Tx]) {
+	destination, rows := s.addJobs(1, 1, 1, 2, 3, 3)
+	swept, err := s.Store.SweepOutbox(s.ctx, destination, rows[2].ID, 2)
+	if want := []driver.OutboxEntry{{ID: rows[3].ID, Lane: 2}, {ID: rows[4].ID, Lane: 3}}; err != nil || !slices.Equal(swept, want) {
+		s.Errorf("swept %v, %v; want %v", swept, err, want)
+	}
+	listed, err := s.Store.ScanJobLanes(s.ctx, destination, []int64{3, 1, 4}, 2)
+	if want := slices.Concat(rows[:2], rows[4:]); err != nil || !slices.Equal(listed, want) {
+		s.Errorf("listed %v, %v; want %v", listed, err, want)
 	}
 }
 

@@ -63,6 +63,7 @@ type lane[T any] struct {
 	timer *time.Timer // set while the lane waits out a delay
 	watch func() bool // stops watching the first item's context; set while timer is set
 
+	readyAt time.Time // when it last became ready; only a queue under Spare sets it
 	stalled time.Time // when it was first delayed since it last finished an item
 	full    bool      // Item.Full of the last delay
 
@@ -297,6 +298,9 @@ func (q *Queue[T]) finishLane(l *lane[T], items []*Item[T]) {
 	q.taken -= len(items)
 	if q.pace.least > 0 {
 		q.pace.finished.add(len(items) - len(kept))
+		if len(kept) < len(items) {
+			q.pace.lastFinish = time.Now()
+		}
 	}
 	if len(kept) > 0 {
 		l.items = append(kept, l.items...)
@@ -371,6 +375,9 @@ func (q *Queue[T]) setReady(l *lane[T]) {
 			delete(q.lanes, l.name)
 		}
 		return
+	}
+	if q.pace.sparing {
+		l.readyAt = time.Now()
 	}
 	q.waiting += len(l.items)
 	q.ready = slices.Insert(q.ready, min(q.placeFor(l), len(q.ready)), l)

@@ -34,6 +34,9 @@ type pace struct {
 	leastRequest      int
 	roundTrip         time.Duration
 	finished, skipped recent
+
+	sparing    bool      // see Queue.Spare
+	lastFinish time.Time // when an item was last finished and not kept
 }
 
 // recent is a counter that decays exponentially. At a steady rate, it equals the number of events in paceTime.
@@ -112,6 +115,10 @@ func (q *Queue[T]) pacedRoom() (room int, enough bool) {
 	room, enough = q.room()
 	if q.pace.least == 0 || !enough {
 		return room, enough
+	}
+	if q.pace.sparing && q.isSlow() {
+		free := q.freeWorkers()
+		return min(room, free), free > 0
 	}
 	allowance := q.pace.allowance()
 	if limitDecides := q.limits.Items > 0 && allowance >= q.limits.Items; limitDecides {

@@ -47,6 +47,10 @@ func (*Store[Tx]) SampleServer(context.Context, bool) (driver.ServerSample, erro
 	return driver.ServerSample{}, errors.ErrUnsupported
 }
 
+func (*Store[Tx]) SweepOutbox(context.Context, string, int64, int) ([]driver.OutboxEntry, error) {
+	return nil, nil
+}
+
 func (s *Store[Tx]) SQLPool() any { return s }
 
 func (*Store[Tx]) Bindings(context.Context, driver.Registrant) ([]driver.StoredBinding, error) {
