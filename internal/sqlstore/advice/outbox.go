@@ -44,8 +44,8 @@ var overdueChecks = []struct {
 		name: "inbox_outbox", rows: outboxRows, needsRunning: true,
 		ofRunning: ` and destination like 'job:%' and destination in (select r.destination` + runningJobs +
 			` and (destination, lane) not in (select r.destination, r.lane` + runningJobs,
-		problem:   "Jobs have waited for more than a minute, while others of the same name are running.",
-		advice:    "Add workers or processes, or speed up the handler.",
+		problem: "Jobs have waited for more than a minute, while others of the same name are running.",
+		advice:  "Add workers or processes, or speed up the handler.",
 	},
 	{
 		name: "inbox_scheduled", rows: scheduledRows,
