@@ -15,22 +15,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
-	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
-	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
-
-// onEachServer leaves out SQLite, on which a running job holds the only write lock.
-func onEachServer(t *testing.T, test func(*rig)) {
-	t.Helper()
-	t.Run("postgres", func(t *testing.T) {
-		t.Parallel()
-		test(newPostgresRig(t))
-	})
-	mysqltest.Each(t, func(t *testing.T, server string) {
-		testenv.Slow(t)
-		test(newServerRig(t, mysqltest.Open(t, mysqltest.Migrated(t, server))))
-	})
-}
 
 // slowJobs is a handler that does not finish a job whose text begins with "slow" until release is called.
 type slowJobs struct {
