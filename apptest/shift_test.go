@@ -14,7 +14,7 @@ var unshifted = map[string]string{
 	"a message keeps its time, and the horizon is compared with that": "inbox.event_time inbox_horizons.event_time " +
 		"inbox_parked.event_time inbox_parked.message_time inbox_outbox.created_at inbox_scheduled.created_at",
 	"the process is alive, and has lost no commits": "inbox_checkpoints.saved_at inbox_instances.beat_at inbox_instances.started_at " +
-		"inbox_runs.beat_at inbox_runs.started_at",
+		"inbox_runs.beat_at inbox_runs.started_at inbox_outbox.run_until",
 	"a registration does not expire": "inbox_bindings.added_at inbox_consumers.caught_up_at inbox_consumers.first_seen_at inbox_consumers.last_seen_at " +
 		"inbox_consumers.read_until inbox_consumers.reading_since",
 	"a frozen retry counts from it": "inbox_parked.updated_at",
