@@ -35,9 +35,10 @@ type Job[Tx, T any] struct {
 // has pending timers.
 //
 // A timer, and a job that another process has added, can start late by up to the PollInterval of Config.Outbox. A due
-// timer also waits behind the backlog of its job. The stored jobs are divided into 16 groups, and a process reserves
-// whole groups. So a job can wait for a busy process while another process is idle. After a crash, the groups of that
-// process wait for up to 15 s. "ackafter check" warns of jobs that have been due for a minute.
+// timer also waits behind the backlog of its job. A busy process gives back the jobs that it has not started. The stored
+// jobs are divided into 16 groups, and a running job with a lane reserves its group, whose other jobs then wait for a worker
+// of that process. After a crash, the jobs of that process wait for up to 15 s. "ackafter check" warns of jobs that have
+// waited for a minute, but not of a running job or the later jobs of its lane.
 //
 // The arguments are stored as JSON. Run fails if T has data in an unexported field without the tag `json:"-"`, or has
 // two fields with the same JSON name. Adding a job fails if its arguments would come back changed, as a string that is

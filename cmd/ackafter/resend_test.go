@@ -228,11 +228,20 @@ func TestPlanNamesACorrectionWhoseOriginalIsParked(t *testing.T) {
 	p.operate(plan...).expect(t, exitNotFound, "1 key: its original is parked here", "PLAN AGAIN")
 }
 
-func TestPlanRejectsATakeBackOfAJob(t *testing.T) {
+func TestRepairOfACauseCorrectsItsJob(t *testing.T) {
 	t.Parallel()
 	p := startPayroll(onSQLite(t), false)
-	p.operate("repair", "plan", "payout", "--conflicts", "--take-back", "fix").expect(t, exitFailure, `"payout" is a job`)
-	p.wantRows(0, "true", "inbox_repairs")
+	p.sends(p.pays("100"))
+	p.first("a")
+	p.sends(p.pays("1"))
+	p.mustRun(1, "--resend", "payout")
+	p.wantEffects("payout 100")
+	o := p.operate("repair", "plan", "payout", "--conflicts", "--take-back", "corrected")
+	(&repair{ledger: p.ledger, id: plannedID(o)}).mustRun(1)
+	p.wantEffects("payout 100", "refund", "payout 1")
+	p.wantDead()
+	p.operate("repair", "plan", "payout", "--take-back", "corrected", "--handled-from", "1h", "--handled-to", nextMoment()).
+		expect(t, exitUsage, "only a job with a Key")
 }
 
 func TestPlanWaitsForTheLastWrongProcess(t *testing.T) {

@@ -46,9 +46,12 @@ func startPayroll(term *terminal, asPipeline bool) *payroll {
 	noError(p.t, err)
 	cfg := &inbox.Config{Parking: oftenPolling.Parking}
 	p.invoices = app.Destination("invoices", func(context.Context) (broker.Publisher, error) { return queuePublisher{p.received}, nil })
-	p.payout = app.Job("payout", func(ctx context.Context, tx *sql.Tx, m *inbox.Message, name string) error {
+	refund := func(ctx context.Context, tx *sql.Tx, m *inbox.Message, _ string) error {
+		return p.writer("refund")(ctx, tx, m)
+	}
+	p.payout = app.Job("payout", ackafter.TakeBack("corrected", refund, func(ctx context.Context, tx *sql.Tx, m *inbox.Message, name string) error {
 		return p.then(p.writer("payout "+name), &p.afterPayout)(ctx, tx, m)
-	}, &ackafter.JobConfig[string]{Inbox: cfg})
+	}), &ackafter.JobConfig[string]{Inbox: cfg})
 	receive := func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
 		return p.writer("invoice "+string(m.Body))(ctx, tx, m)
 	}

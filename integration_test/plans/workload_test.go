@@ -47,6 +47,7 @@ func (w *workload[Tx]) run(d *database) {
 	w.serveRequests()
 	w.useOwnTransaction()
 	w.relay()
+	w.makeSlot()
 	w.pollIdle()
 	w.countBacklog()
 	w.cleanUp()
@@ -91,6 +92,7 @@ func (w *workload[Tx]) succeed(b driver.Batch[Tx], i int) {
 	must(w, err)
 	must(w, b.Finish(w.Context(), i, true, payload))
 	b.Skipped(i, "a reason")
+	b.RanJob(i, &broker.Message{Body: payload})
 }
 
 func (w *workload[Tx]) park(claims []driver.Claim, state driver.ParkedState) {
@@ -293,6 +295,17 @@ func (w *workload[Tx]) relay() {
 	w.called(err)
 	ids := []int64{entries[2].ID} // The lease has ended, so nothing changes.
 	w.called(w.store.SettleOutbox(ctx, lease, driver.OutboxResult{Running: ids, Finished: ids, Returned: ids}))
+}
+
+// makeSlot replaces the waiting job of a schedule that runs only its latest slot.
+func (w *workload[Tx]) makeSlot() {
+	const name = "report"
+	_, now, err := w.store.Schedules().List(w.Context())
+	w.called(err)
+	row := driver.OutboxRecord{Destination: driver.JobDestination(name), Message: broker.Message{ID: "slot"}}
+	w.called(w.store.Schedules().Advance(w.Context(), driver.Schedule{Name: name, StartedAt: now, NextSlot: now}, func(*driver.Schedule) (driver.SlotJobs, error) {
+		return driver.SlotJobs{Rows: []driver.OutboxRecord{row}, ReplacesWaiting: true}, nil
+	}))
 }
 
 func must(tb testing.TB, err error) {
