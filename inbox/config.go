@@ -29,8 +29,9 @@ type Config struct {
 	// All consumers, webhooks, middlewares and pipelines of a process share a pool. By default they leave one connection
 	// free for a handler's own queries on the pool. If the pool also serves requests, consumers leave one more for the
 	// requests. So with 10 connections, at most 9 run handlers, and 8 of those for consumers if you also serve requests.
-	// A busy consumer or endpoint also leaves a connection to each idle one, up to a quarter of the pool. Your own
-	// queries and transactions are not counted.
+	// A busy consumer or endpoint also leaves a connection to each idle one, up to a quarter of the pool. If a small
+	// pool serves requests, a consumer gets all of the consumers' connections only while no other one has work. One that
+	// gets work meanwhile shares the requests' connection. Your own queries and transactions are not counted.
 	//
 	// If you set Workers, Run and Process may use that many connections, even if none is then left free. If Workers
 	// equals the pool's size, a handler that needs a second connection can block until its timeout.

@@ -228,6 +228,24 @@ func TestSlowConsumersLeaveAConnectionForRequests(t *testing.T) {
 	})
 }
 
+// The first consumer's handlers hang before the second has started, and do not return before the test ends.
+func TestHangingConsumerLeavesAConnectionToTheOthers(t *testing.T) {
+	t.Parallel()
+	onEachPool(t, func(t *testing.T, p sharedPool) {
+		done := make(chan struct{})
+		defer close(done)
+		var running atomic.Int64
+		api := p.api(context.Context.Err)
+		runBacklog(t, p.consumer("hanging", func(ctx context.Context) error { running.Add(1); return until(ctx, done) }, inbox.Config{}), 5)
+		kit.Eventually(t, time.Minute, "two handlers run", func() bool { return running.Load() >= 2 })
+		orders := runBacklog(t, p.consumer("orders", context.Context.Err, inbox.Config{}), 5)
+		kit.Eventually(t, time.Minute, "the other consumer has handled its backlog", func() bool { return orders.Stats().Acked == 5 })
+		if err := sendRequest(t.Context(), api, "k"); err != nil || running.Load() != 2 {
+			t.Errorf("%v, beside %d runs of the hanging handler", err, running.Load())
+		}
+	})
+}
+
 // The webhook's handlers do not return before the other parts have done their work.
 func TestSlowWebhookLeavesAConnectionToTheOthers(t *testing.T) {
 	t.Parallel()

@@ -206,8 +206,8 @@ func (b *Budget) await(ctx context.Context, w *waiter, until time.Time) error {
 // take takes a slot for the worker or request u, which belongs to o, and reports whether u may have one now. The caller holds b.mu.
 //
 // An unused slot may still be withheld for three reasons. Some slots stay free for consumers and endpoints that have none,
-// unless the application has set the number of u's workers. Workers leave one slot to requests. And a slot that another
-// consumer has just returned stays reserved for that consumer for a moment.
+// unless the application has set the number of u's workers. Workers leave one slot to requests; see workers.go. And a slot
+// that another consumer has just returned stays reserved for that consumer for a moment.
 func (b *Budget) take(u *user, o *owner) bool {
 	background := u != nil && u.use.Background
 	slots := max(b.size-1, b.all.asked, 1)
@@ -216,7 +216,7 @@ func (b *Budget) take(u *user, o *owner) bool {
 		free -= b.leftToOthers(o.name, slots)
 	}
 	if background && b.requests {
-		free = min(free, max(b.size-2, b.background.asked, 1)-b.background.used)
+		free = min(free, b.freeForWorker(u, o))
 	}
 	switch {
 	// SQLite's lock has a rule of its own, which makes handlers pause so that other writers get a turn.

@@ -32,6 +32,8 @@ type owner struct {
 	left  time.Time // when it last returned one
 	keeps bool      // that slot is reserved for it for keepFor
 	usage float64   // the recent time for which it has held slots, in seconds, as of left
+
+	activeUntil time.Time // see activeFactor
 }
 
 // ownerOf finds or adds the owner of u. The caller holds b.mu.
@@ -60,6 +62,9 @@ func (o *owner) leave(taken time.Time) {
 	now := time.Now()
 	o.usage = o.usageAt(now) + min(now.Sub(taken), usageHalfLife).Seconds()
 	o.left = now
+	if until := now.Add(min(max(activeFactor*now.Sub(taken), minActive), maxActive)); until.After(o.activeUntil) {
+		o.activeUntil = until
+	}
 	o.keeps = o.background
 	o.slots--
 }

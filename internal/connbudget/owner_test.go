@@ -116,3 +116,79 @@ func TestNoPartTakesEverySlot(t *testing.T) {
 		})
 	}
 }
+
+// smallPool is a pool of four that serves an endpoint and the consumers a, b and c.
+type smallPool struct {
+	*testing.T
+	connbudget.Budget
+}
+
+func onSmallPool(t *testing.T, test func(*smallPool)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := &smallPool{T: t}
+		for _, name := range []string{"endpoint", "a", "b", "c"} {
+			p.Expect(connbudget.Use{Owner: name, Background: name != "endpoint"})
+		}
+		test(p)
+	})
+}
+
+// enter fails the test unless the part gets a slot within a second exactly if that is wanted.
+func (p *smallPool) enter(part string, want bool) connbudget.Slot {
+	p.Helper()
+	ctx, cancel := context.WithTimeout(p.Context(), 2*time.Second)
+	defer cancel()
+	slot, err := p.Enter(connbudget.With(ctx, connbudget.Use{Owner: part, Background: part != "endpoint"}), 4)
+	if (err == nil) != want {
+		p.Errorf("%s got a slot: %v, want %v", part, err == nil, want)
+	}
+	return slot
+}
+
+func TestHangingConsumerLeavesASlotToTheOthers(t *testing.T) {
+	t.Parallel()
+	onSmallPool(t, func(p *smallPool) {
+		p.enter("a", true)
+		p.enter("a", false)
+		p.enter("b", true)
+		p.enter("c", false)
+		p.enter("endpoint", true)
+	})
+}
+
+func TestLoneBusyConsumerHasAllWorkersSlots(t *testing.T) {
+	t.Parallel()
+	onSmallPool(t, func(p *smallPool) {
+		p.enter("a", true).Leave()
+		first := p.enter("a", true)
+		p.enter("a", true)
+		p.enter("a", false)
+		// Both handlers hang, so the others share the requests' slot.
+		<-time.After(10 * time.Second)
+		for _, part := range []string{"b", "endpoint", "c", "endpoint"} {
+			p.enter(part, true).Leave()
+		}
+		// The first slot that comes back is the requests' again.
+		p.enter("b", true)
+		first.Leave()
+		p.enter("a", false)
+		p.enter("c", false)
+		p.enter("endpoint", true)
+	})
+}
+
+func TestSlowConsumerKeepsItsSlotBetweenMessages(t *testing.T) {
+	t.Parallel()
+	onSmallPool(t, func(p *smallPool) {
+		slow := p.enter("b", true)
+		<-time.After(30 * time.Second)
+		slow.Leave()
+		<-time.After(time.Minute)
+		p.enter("a", true).Leave()
+		p.enter("a", true)
+		p.enter("a", false)
+		p.enter("b", true)
+		p.enter("endpoint", true)
+	})
+}
