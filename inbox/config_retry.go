@@ -14,14 +14,15 @@ type Retry struct {
 	// average. Negative means no limit.
 	MaxAttempts int
 
-	// MaxCrashes is how often the process may die while a message runs alone, before that message becomes a dead
+	// MaxCrashes is how often the process may die while a message is isolated, before that message becomes a dead
 	// letter (ReasonProcessDied).
 	//
 	// Default: 3.
 	//
-	// A message runs alone after the process has died twice with it in progress. So a message that always kills
-	// the process does so at least MaxCrashes + 2 times, on Kafka sometimes more. Every unclean exit counts,
-	// including kill -9 and running out of memory.
+	// A message is isolated after the process has died twice with it in progress. It then runs alone for its first two
+	// seconds, which delays the process's other messages by at most four. After a third crash, isolated messages also
+	// run one at a time. So a message that always kills the process does so MaxCrashes + 2 times, and in a backlog
+	// sometimes more often. Every unclean exit counts, including kill -9 and running out of memory.
 	//
 	// Negative means no limit.
 	MaxCrashes int

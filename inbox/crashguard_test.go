@@ -1,6 +1,7 @@
 package inbox_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
@@ -359,6 +361,70 @@ func TestPoisonOfAnotherConsumer(t *testing.T) { //nolint:paralleltest // See Te
 		}
 		if most.Load() > 1 {
 			t.Errorf("%d ran at once", most.Load())
+		}
+	})
+}
+
+// killWhileRunning starts a process, and kills it after ten seconds.
+func (d *dying) killWhileRunning() {
+	p := d.start()
+	<-time.After(10 * time.Second)
+	p.crashed.Store(true)
+	d.end(p)
+}
+
+// slowHandler takes a minute for the messages that are named slow. It kills the process 20 s into a poison.
+func slowHandler(ctx context.Context, p *marked, tx *fakeTx, m *inbox.Message) error {
+	switch name, _, _ := strings.Cut(m.MessageKey, "-"); {
+	case name == "poison" && retry.Sleep(ctx, 20*time.Second):
+		return p.die(ctx)
+	case strings.HasPrefix(name, "slow"):
+		retry.Sleep(ctx, time.Minute)
+	}
+	return cmp.Or(ctx.Err(), tx.Write(m.MessageKey))
+}
+
+func TestSlowSuspectsDelayOthersBriefly(t *testing.T) { //nolint:paralleltest // See TestPoisonKillsProcess.
+	for kills, slowTake := range map[int]time.Duration{2: 65 * time.Second, 4: 130 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDying(t)
+			d.cfg = inbox.Config{Workers: 4, ShutdownTimeout: -1, HandlerTimeout: time.Hour}
+			d.handler = slowHandler
+			ids := []string{"slow1-1", "slow2-1"}
+			d.queue.Publish(message(ids[0], ""), message(ids[1], ""))
+			for range kills {
+				d.killWhileRunning()
+			}
+			p := d.start()
+			defer d.end(p)
+			began := time.Now()
+			for i := 0; time.Since(began) < slowTake; i++ {
+				<-time.After(time.Second)
+				ids = append(ids, fmt.Sprint("quick-", i))
+				d.queue.Publish(message(ids[len(ids)-1], ""))
+				<-time.After(4*time.Second + time.Millisecond)
+				if acked := d.queue.Stats().Acked; acked <= i {
+					t.Fatalf("after %d kills, only %d of %d quick messages have run", kills, acked, i+1)
+				}
+			}
+			d.wantEffects(ids)
+		})
+	}
+}
+
+// The poison outlasts the time for which it runs alone, and the innocent message is even slower.
+func TestSlowPoisonBesideASlowMessage(t *testing.T) { //nolint:paralleltest // See TestPoisonKillsProcess.
+	synctest.Test(t, func(t *testing.T) {
+		d := newDying(t)
+		d.cfg = inbox.Config{Workers: 4, ShutdownTimeout: -1, HandlerTimeout: time.Hour}
+		d.handler = slowHandler
+		d.queue.Publish(message("slow-1", ""), message("poison-1", ""))
+		if deaths := d.restart(); deaths != 5 {
+			t.Errorf("%d deaths, want 5", deaths)
+		}
+		d.wantEffects([]string{"slow-1"})
+		if rows := d.store.all(); len(rows) != 1 || rows[0].MessageKey != "poison-1" || rows[0].Reason != inbox.ReasonProcessDied {
+			t.Errorf("parked: %+v", rows)
 		}
 	})
 }

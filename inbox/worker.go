@@ -193,7 +193,7 @@ func (r *runner) runGuarded(ctx context.Context, tx *transaction) error {
 	switch {
 	case r.guard == nil, len(tx.tasks) == 1 && t.retry.mustPark != nil: // The message is only stored, so no handler runs.
 		return tx.run(ctx)
-	// An ordinary transaction only waits while a suspected message runs alone in the process.
+	// An ordinary transaction only waits for the few seconds in which a suspected message runs alone.
 	case len(tx.tasks) > 1, tx.db != nil, !r.isCrashSuspect(t):
 		return r.guard.RunShared(r.receiveCtx, func() error { return tx.run(ctx) }) //nolint:contextcheck // Only the stop ends this wait.
 	}

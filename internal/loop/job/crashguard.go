@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"os"
 	"strconv"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/ackafter/ackafter/internal/driver"
 )
@@ -25,8 +22,8 @@ import (
 //
 //  1. After a Run has crashed, the messages that it may have been running are suspects. They get a
 //     mark and run concurrently as usual, because an evicted pod must not slow the consumer.
-//  2. A suspect that still has that mark was running at a second crash. It runs alone in the
-//     process, under a mark of another kind.
+//  2. A suspect that still has that mark was running at a second crash. It is isolated (see
+//     crashguard_isolation.go), under a mark of another kind.
 //  3. With Config.MaxCrashes marks of that kind left over, it becomes a dead letter.
 //
 // The guard does not find a message that crashes the process after its handler has returned.
@@ -34,14 +31,7 @@ import (
 // suspectFor is how long after a crash a delivery can be a suspect.
 const suspectFor = time.Hour
 
-// slots is a read-write lock whose wait a context can end. Each transaction holds one slot. An isolated message, which
-// runs alone, holds all of them. The lock spans the process, so that one consumer's message is not blamed for a crash
-// in another consumer.
-var slots = semaphore.NewWeighted(allSlots)
-
-const allSlots = math.MaxInt32
-
-// ErrGuardStopped means that the Run began to stop while a transaction was waiting for its slots.
+// ErrGuardStopped means that the Run began to stop while a transaction was waiting for an isolated message, or to be isolated.
 var ErrGuardStopped = errors.New("stopped while waiting for an isolated message")
 
 // CrashGuardConfig configures a CrashGuard.
@@ -101,7 +91,7 @@ type markKind int
 
 const (
 	markRunning  markKind = iota // the message runs beside others (step 1)
-	markIsolated                 // the message runs alone (step 2)
+	markIsolated                 // the message is isolated (step 2)
 )
 
 // of returns the claim under which marks of this kind are counted. Stores count marks by key and fingerprint, so a
@@ -145,20 +135,6 @@ func (g *CrashGuard) isAfterCrash(created time.Time) bool {
 	return created.After(g.lastCrash) && time.Until(created) < maxClockSkew
 }
 
-// RunShared calls run as soon as no message is running alone. It returns ErrGuardStopped if stop is canceled first.
-func (g *CrashGuard) RunShared(stop context.Context, run func() error) error {
-	return withSlots(stop, 1, run)
-}
-
-// withSlots calls run while it holds n slots. It returns ErrGuardStopped if stop is canceled while it waits for them.
-func withSlots(stop context.Context, n int64, run func() error) error {
-	if !slots.TryAcquire(n) && slots.Acquire(stop, n) != nil {
-		return ErrGuardStopped
-	}
-	defer slots.Release(n)
-	return run()
-}
-
 // Suspect is a message that may have been running at a crash, together with the function that runs its transaction.
 type Suspect struct {
 	GuardedMessage
@@ -172,23 +148,26 @@ type Suspect struct {
 }
 
 // RunSuspect commits a mark, calls s.Run, and removes the mark. If an earlier mark shows that the message was running
-// at a crash, it runs alone. RunSuspect returns ErrGuardStopped if stop is canceled first, or the store's error if it
+// at a crash, it is isolated. RunSuspect returns ErrGuardStopped if stop is canceled first, or the store's error if it
 // cannot commit a mark.
 func (g *CrashGuard) RunSuspect(ctx, stop context.Context, s Suspect) error {
 	return g.underMark(ctx, s, markRunning, func(crashes int) error {
 		if crashes <= 0 {
-			return withSlots(stop, 1, func() error { return s.Run(nil) })
+			return g.RunShared(stop, func() error { return s.Run(nil) })
 		}
-		return withSlots(stop, allSlots, func() error { return g.runIsolated(ctx, s) })
+		// Two unrelated kills must not make slow messages wait for each other. So they are kept apart only from the
+		// third crash on, unless one more crash would make them dead letters.
+		apart := crashes > 1 || g.cfg.MaxCrashes == 1
+		return isolate(stop, apart, func() error { return g.runIsolated(ctx, s) })
 	})
 }
 
-// runIsolated does steps 2 and 3 for a suspect. The caller holds all slots.
+// runIsolated does steps 2 and 3 for a suspect.
 func (g *CrashGuard) runIsolated(ctx context.Context, s Suspect) error {
-	s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the process crashed repeatedly with this message in progress: it runs alone")
+	s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the process crashed repeatedly with this message in progress: it runs alone for its first seconds")
 	return g.underMark(ctx, s, markIsolated, func(crashes int) error {
 		if crashes >= g.cfg.MaxCrashes {
-			return s.Run(fmt.Errorf("inbox: the process died while it ran this message alone, %d times", crashes))
+			return s.Run(fmt.Errorf("inbox: the process died %d times while this message was isolated", crashes))
 		}
 		return s.Run(nil)
 	})
