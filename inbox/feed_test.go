@@ -13,17 +13,17 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// A broker with ack deadlines can redeliver a message at any place. Only its time can clear it.
+// A broker with ack deadlines can redeliver a message at any place. One crash still does not mark its whole backlog.
 func TestSuspectsWithoutPositions(t *testing.T) { //nolint:paralleltest // See TestPoisonKillsProcess.
 	const messages = 100
 	for name, c := range map[string]struct { //nolint:paralleltest // See above.
 		created func() time.Time
 		marks   int
 	}{
-		"no time":          {func() time.Time { return time.Time{} }, messages},
-		"before the crash": {func() time.Time { return time.Now().Add(-time.Hour) }, messages},
-		"in the future":    {func() time.Time { return time.Now().Add(time.Hour) }, messages},
-		"after the crash":  {time.Now, 8},
+		"no time":          {func() time.Time { return time.Time{} }, 8},
+		"before the crash": {func() time.Time { return time.Now().Add(-time.Hour) }, 8},
+		"in the future":    {func() time.Time { return time.Now().Add(time.Hour) }, 8},
+		"after the crash":  {func() time.Time { <-time.After(time.Second); return time.Now() }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -20,16 +20,13 @@ import (
 // instead: a record that is committed before the handler runs, and removed after it. A mark costs two commits, so few
 // messages get one.
 //
-//  1. After a Run has crashed, the messages that it may have been running are suspects. They get a
-//     mark and run concurrently as usual, because an evicted pod must not slow the consumer.
+//  1. After a Run has crashed, the messages that it may have been running are suspects (see crashguard_suspects.go).
+//     They get a mark and run concurrently as usual, because an evicted pod must not slow the consumer.
 //  2. A suspect that still has that mark was running at a second crash. It is isolated (see
 //     crashguard_isolation.go), under a mark of another kind.
 //  3. With Config.MaxCrashes marks of that kind left over, it becomes a dead letter.
 //
 // The guard does not find a message that crashes the process after its handler has returned.
-
-// suspectFor is how long after a crash a delivery can be a suspect.
-const suspectFor = time.Hour
 
 // ErrGuardStopped means that the Run began to stop while a transaction was waiting for an isolated message, or to be isolated.
 var ErrGuardStopped = errors.New("stopped while waiting for an isolated message")
@@ -52,7 +49,7 @@ type CrashGuard struct {
 	dead      map[string]time.Time // Runs that crashed, and when we noticed
 	revived   map[string]bool      // Runs that seemed dead but are alive
 	lastCrash time.Time            // when we noticed it; zero: none
-	marked    map[string]int       // suspects marked since then, by source partition
+	seen      suspicion
 
 	beats heartbeats
 }
@@ -61,7 +58,7 @@ type CrashGuard struct {
 func NewCrashGuard(cfg CrashGuardConfig) *CrashGuard {
 	host, _ := os.Hostname() // Without it, only missing heartbeats show a crash.
 	g := &CrashGuard{
-		cfg: cfg, dead: map[string]time.Time{}, revived: map[string]bool{}, marked: map[string]int{},
+		cfg: cfg, dead: map[string]time.Time{}, revived: map[string]bool{}, seen: suspicion{marked: map[string]int{}},
 		self: driver.RunRecord{ID: strconv.Itoa(os.Getpid()) + "-" + rand.Text(), Worker: cfg.Worker, Host: host},
 	}
 	ownRuns.Store(g.self.ID, nil)
@@ -101,38 +98,6 @@ func (kind markKind) of(c driver.Claim) driver.Claim {
 		c.Fingerprint = append([]byte("running:"), c.Fingerprint...)
 	}
 	return c
-}
-
-// Suspects reports whether the message may have been running at a crash.
-func (g *CrashGuard) Suspects(m GuardedMessage) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	switch {
-	case m.Marks.marked:
-		return true
-	// There was no recent crash, or this is the message's first delivery.
-	case g.lastCrash.IsZero(), m.Deliveries == 1, time.Since(g.lastCrash) > suspectFor:
-		return false
-	// The message comes from the parked table, or was delivered before.
-	case m.Claim.Parked.ID != 0, m.Deliveries > 1:
-		return true
-	case !m.InLog && !g.isAfterCrash(m.Created):
-		return true // It comes back when its ack deadline has passed, after any number of other messages.
-	}
-	// The broker does not count deliveries. The messages that were running at the crash are among the first unhandled
-	// ones of their partition, so only those are suspects. If crashes repeat, suspect more messages.
-	limit := 2 * g.cfg.Workers
-	if len(g.dead) > 1 {
-		limit *= len(g.dead) * g.cfg.BatchSize
-	}
-	return g.marked[m.Claim.Source] < limit
-}
-
-// isAfterCrash reports whether a message is too new to have caused the last crash. If the clock that dated the message
-// is ahead, the result may be wrong, but only until a later crash. The caller holds g.mu.
-func (g *CrashGuard) isAfterCrash(created time.Time) bool {
-	const maxClockSkew = time.Minute
-	return created.After(g.lastCrash) && time.Until(created) < maxClockSkew
 }
 
 // Suspect is a message that may have been running at a crash, together with the function that runs its transaction.
@@ -203,9 +168,7 @@ func (g *CrashGuard) mark(ctx context.Context, s Suspect, kind markKind) (int, e
 	switch {
 	case err == nil && count > 0 && !s.Marks.marked:
 		s.Marks.marked = true
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.marked[s.Claim.Source]++
+		g.noteMarked(&s.GuardedMessage)
 	case err == nil:
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return 0, fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -33,6 +33,7 @@ const (
 type heartbeats struct {
 	registered bool      // a heartbeat has succeeded
 	failing    bool      // the log says that heartbeats fail
+	kept       []string  // crashed Runs whose records stay until the stop; see suspicion.passedOver
 	trustAfter time.Time // before then, the age of other heartbeats means nothing
 }
 
@@ -64,7 +65,7 @@ func (g *CrashGuard) Close(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)
 	defer cancel()
-	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, g.self.ID); err != nil {
+	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, append(g.beats.kept, g.self.ID)...); err != nil {
 		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the stop could not be recorded: the next run will treat it as a crash", slog.Any("error", err))
 	}
 }
@@ -103,6 +104,7 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
+	g.beats.kept = nil
 	for _, run := range runs {
 		noticed, known := g.dead[run.ID]
 		switch {
@@ -115,14 +117,16 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 			if len(g.dead) == 0 {
 				g.lastCrash = time.Time{}
 			}
+		case known && min(run.Age, now.Sub(noticed)) <= 2*deadAfter: // Other Runs have yet to notice it.
+		case known && g.seen.passedOver && now.Sub(noticed) <= suspectFor:
+			g.beats.kept = append(g.beats.kept, run.ID)
 		case known:
-			if run.Age > 2*deadAfter && now.Sub(noticed) > 2*deadAfter {
-				obsolete = append(obsolete, run.ID)
-			}
+			obsolete = append(obsolete, run.ID)
 		case run.Age > deadAfter && !now.Before(g.beats.trustAfter), g.processIsGone(run):
 			g.dead[run.ID] = now
 			g.lastCrash = now
-			clear(g.marked)
+			clear(g.seen.marked)
+			g.seen.oldest = nil
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: an earlier run crashed: the messages that it may have been running are watched for another crash",
 				slog.String("run", run.ID), slog.String("worker", run.Worker), slog.Duration("last_sign_of_life", run.Age))
 		}
@@ -131,6 +135,7 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 	maps.DeleteFunc(g.dead, func(id string, _ time.Time) bool {
 		return !slices.ContainsFunc(runs, func(run driver.RunRecord) bool { return run.ID == id })
 	})
+	g.seen.passedOver = g.seen.passedOver && len(g.dead) > 0
 	return obsolete
 }
 

@@ -27,6 +27,11 @@ func (c *crashTable) Beat(context.Context, string, driver.RunRecord) ([]driver.R
 	return c.runs, nil
 }
 
+func (c *crashTable) EndRuns(_ context.Context, _ string, ids ...string) error {
+	c.runs = slices.DeleteFunc(c.runs, func(run driver.RunRecord) bool { return slices.Contains(ids, run.ID) })
+	return nil
+}
+
 func (c *crashTable) MarkStart(_ context.Context, claim driver.Claim) (int, error) {
 	c.marks[string(claim.Fingerprint)]++
 	return c.marks[string(claim.Fingerprint)], nil
@@ -68,6 +73,65 @@ func TestSuspects(t *testing.T) {
 			}
 		})
 	}
+}
+
+// deliver runs a message of the given age as a worker would, and reports whether it was a suspect.
+func deliver(t *testing.T, guard *CrashGuard, age time.Duration, parked driver.Lease) bool {
+	t.Helper()
+	m := GuardedMessage{Claim: &driver.Claim{Parked: parked}, Created: time.Now().Add(-age), Marks: new(CrashMarks)}
+	if !guard.Suspects(m) {
+		return false
+	}
+	s := Suspect{GuardedMessage: m, Run: func(error) error { return nil }, Finished: func() bool { return true }}
+	if err := guard.RunSuspect(t.Context(), t.Context(), s); err != nil {
+		t.Error(err)
+	}
+	return true
+}
+
+// deliverBacklog delivers 100 messages, oldest first, and returns how many were suspects.
+func deliverBacklog(t *testing.T, guard *CrashGuard, parked driver.Lease) (suspects int) {
+	t.Helper()
+	for i := range 100 {
+		if deliver(t, guard, time.Hour-time.Duration(i)*time.Second, parked) {
+			suspects++
+		}
+	}
+	return suspects
+}
+
+func TestOnlyTheOldestOfABacklogAreSuspects(t *testing.T) { //nolint:paralleltest // Isolation spans the process.
+	for _, parked := range []driver.Lease{{}, {ID: 1}} {
+		guard := startGuard(t, &crashTable{runs: []driver.RunRecord{{ID: "other", Age: time.Minute}}, marks: map[string]int{}})
+		if n := deliverBacklog(t, guard, parked); n != 4 {
+			t.Errorf("%d suspects, want two for each worker", n)
+		}
+		if !deliver(t, guard, 2*time.Hour, parked) {
+			t.Error("an older message that comes back late is no suspect")
+		}
+	}
+}
+
+// The culprit is newer than a lasting backlog, and kills each process after ten minutes.
+func TestRareCrashesEndUpSuspectingEveryMessage(t *testing.T) { //nolint:paralleltest // Isolation spans the process.
+	synctest.Test(t, func(t *testing.T) {
+		table := &crashTable{marks: map[string]int{}}
+		var suspected []bool
+		for _, id := range []string{"first", "second", "third"} {
+			table.runs = append(table.runs, driver.RunRecord{ID: id, Age: time.Minute})
+			guard := startGuard(t, table)
+			deliverBacklog(t, guard, driver.Lease{})
+			suspected = append(suspected, deliver(t, guard, time.Minute, driver.Lease{}))
+			<-time.After(10 * time.Minute)
+			for i := range table.runs {
+				table.runs[i].Age += 10 * time.Minute
+			}
+			guard.beat(t.Context())
+		}
+		if want := []bool{false, false, true}; !slices.Equal(suspected, want) {
+			t.Errorf("it was a suspect: %v, want %v", suspected, want)
+		}
+	})
 }
 
 // A panic stands for the death of the process, because it leaves the marks behind.
