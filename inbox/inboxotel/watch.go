@@ -10,6 +10,7 @@ import (
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
@@ -32,7 +33,8 @@ const maxParkedCount = 10_000
 // at 10,000 dead letters, and at 10,000 other messages. Discarded ones are not counted. The error is the store's.
 func CountParked[Tx any](store inbox.Store[Tx], consumer string) func(ctx context.Context) (Parked, error) {
 	return func(ctx context.Context) (Parked, error) {
-		n, err := store.CountParked(ctx, consumer, maxParkedCount)
+		// A collection counts all consumers at once, so those without parked messages can share a query.
+		n, err := store.CountParked(cadence.Periodic(ctx, time.Second), consumer, maxParkedCount)
 		return Parked(n), err
 	}
 }

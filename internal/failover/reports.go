@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 )
 
@@ -94,13 +95,13 @@ func (w *Watch) saveReports(ctx context.Context) error {
 // refreshReports reads the stored reports if that is due. Call it only after a check that the server has not changed.
 // Otherwise a report that the database has lost would look like one that an operator has dismissed.
 func (w *Watch) refreshReports(ctx context.Context) error {
-	interval := reportInterval
+	due := cadence.Next(w.reports.readAt, reportInterval)
 	read := w.cfg.Store.Losses
 	if len(w.reports.saved) > 0 {
-		interval = checkInterval - saveInterval
+		due = w.reports.readAt.Add(checkInterval - saveInterval)
 		read = w.cfg.Store.PrimaryLosses // A standby may not have them yet.
 	}
-	if time.Since(w.reports.readAt) < interval {
+	if time.Now().Before(due) {
 		return nil
 	}
 	if err := w.saveReports(ctx); err != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sourcelink/checkpoint"
 )
@@ -63,15 +64,15 @@ func (w *Watch) saveOrCheck(ctx context.Context) error {
 		return w.reconcile(ctx)
 	case slices.ContainsFunc(offsets, hasMoved) && elapsed >= saveInterval:
 		return w.save(ctx, nil)
-	case elapsed < checkInterval:
+	case time.Until(cadence.Next(w.checkedAt, checkInterval)) > saveInterval/4:
 		return nil
 	// SQLite cannot fail over, so it needs checkpoints only for partitions.
 	case w.cfg.Embedded && len(offsets) == 0:
-		return w.refreshReports(ctx)
+		return w.refreshReports(cadence.Periodic(ctx, checkInterval))
 	case isOutdated:
 		return w.save(ctx, nil)
 	}
-	return w.check(ctx)
+	return w.check(cadence.Periodic(ctx, checkInterval))
 }
 
 // check looks for a change of the server or a lost checkpoint, without writing a checkpoint.

@@ -8,8 +8,10 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/loop/job"
+	"github.com/ackafter/ackafter/internal/retry"
 )
 
 const (
@@ -103,16 +105,12 @@ func (w *Watch) Run(ctx context.Context) {
 	w.runs.Add(1)
 	defer w.runs.Add(-1)
 	defer w.checkAtStop(ctx)
-	ticker := time.NewTicker(saveInterval)
-	defer ticker.Stop()
 	for w.cfg.WaitForDatabase(ctx) {
+		tick := cadence.Next(time.Now(), saveInterval)
 		_ = w.withLock(ctx, w.step) // withLock logs the error.
 		w.cfg.OnStep(ctx)
-		select {
-		case <-ctx.Done():
+		if !retry.SleepOrWake(ctx, time.Until(tick), w.wake) {
 			return
-		case <-ticker.C:
-		case <-w.wake:
 		}
 	}
 }

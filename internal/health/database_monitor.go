@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/schema/tables"
@@ -94,11 +95,11 @@ func (m *DatabaseMonitor) Run(ctx context.Context) {
 	m.countRuns(1)
 	defer m.countRuns(-1)
 	for delay := time.Duration(0); retry.Sleep(ctx, delay); {
-		switch err := m.sampleIfDue(ctx); {
+		switch err := m.sampleIfDue(cadence.Periodic(ctx, sampleInterval)); {
 		case errors.Is(err, errors.ErrUnsupported):
 			return
 		case err == nil:
-			delay = sampleInterval
+			delay = cadence.Until(sampleInterval)
 		case ctx.Err() == nil:
 			// The level is low, because the consumer or relay reports an outage itself.
 			m.log(ctx, slog.LevelDebug, "checking for long transactions and row-level security failed", slog.Any("error", err))
@@ -140,7 +141,7 @@ func (m *DatabaseMonitor) sampleIfDue(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.due = started.Add(sampleInterval)
+	m.due = cadence.Next(started, sampleInterval)
 	next := new(DatabaseState)
 	last := m.state.Load()
 	m.noteRestrictions(ctx, &sample, last, next)

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health/workstate"
+	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
 // This file stores the heartbeats in which a consumer's Run or a relay reports its state. The operator's tools and the
@@ -68,9 +70,10 @@ func (r *Heartbeat) Run(ctx context.Context) { r.RunAndDrain(ctx, ctx) }
 // and records the stop.
 func (r *Heartbeat) RunAndDrain(ctx, draining context.Context) {
 	r.id = rand.Text()
+	beatCtx := ctx
 	for interval := firstInterval; ctx.Err() == nil; interval = min(2*interval, HeartbeatInterval) {
 		started := time.Now()
-		if err := r.beat(ctx); err != nil && ctx.Err() == nil {
+		if err := r.beat(beatCtx); err != nil && ctx.Err() == nil {
 			r.Access.Note(err)
 			r.log(ctx, slog.LevelDebug, "reporting the state of this process failed", err) // The caller reports an outage.
 		}
@@ -78,7 +81,18 @@ func (r *Heartbeat) RunAndDrain(ctx, draining context.Context) {
 			close(r.Reported)
 			r.Reported = nil
 		}
-		r.wait(ctx, max(interval-time.Since(started), time.Second), r.Changed)
+		due := cadence.Next(started.Add(interval-time.Second), time.Second)
+		if interval == HeartbeatInterval {
+			due = cadence.Next(started, interval)
+		}
+		if time.Since(started) > interval/2 { // Slow heartbeats must not follow each other without a pause.
+			due = timestamp.Latest(due, time.Now().Add(time.Second))
+		}
+		r.wait(ctx, time.Until(due), r.Changed)
+		beatCtx = ctx
+		if !time.Now().Before(due) { // Otherwise someone waits for it.
+			beatCtx = cadence.Periodic(ctx, interval)
+		}
 	}
 	for draining.Err() == nil {
 		r.wait(draining, HeartbeatInterval, nil)
@@ -135,6 +149,9 @@ func (r *Heartbeat) beat(ctx context.Context) error {
 		own[i].ID = r.id
 		own[i].Worker = r.Worker
 		own[i].Live = true
+		if hasHandlerError(&own[i]) { // A wait would give an erasure more time to come between checkErased and the write.
+			ctx = cadence.Urgent(ctx)
+		}
 	}
 	sweep := r.swept.IsZero() || time.Since(r.swept) > sweepInterval
 	err := r.Store.SaveInstances(ctx, own, sweep)

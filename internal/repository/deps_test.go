@@ -31,7 +31,7 @@ type boundary struct {
 var (
 	keyLayer    = []string{"broker", "keyfunc", "internal/primitives", "internal/text/...", "internal/sourcelink/..."}
 	driverLayer = slices.Concat(keyLayer, []string{
-		"internal/bodybuffer", "internal/column", "internal/connbudget", "internal/driver", "internal/handling", "internal/health/...", "internal/intake", "internal/loop/...",
+		"internal/bodybuffer", "internal/cadence", "internal/column", "internal/connbudget", "internal/driver", "internal/handling", "internal/health/...", "internal/intake", "internal/loop/...",
 		"internal/process", "internal/registration", "internal/retry", "internal/signin", "internal/schema/tables", "internal/sqlstate",
 		"internal/tracing",
 	})

@@ -56,13 +56,48 @@ where consumer = $1 and read_until < {time $3} and {time $2} < {time $3}`, consu
 // value. If to is zero, it only reads that value. If to is zero and there is no value yet, it stores the time of the
 // consumer's first start.
 func (s *Store) CatchUp(ctx context.Context, consumer string, to time.Time) (time.Time, error) {
+	if to.IsZero() {
+		return s.readProgress(ctx, consumer)
+	}
+	all, err := s.shared.catchUp.Do(ctx, progress{consumer, to}, s.raiseProgress)
+	for _, stored := range all {
+		if stored.consumer == consumer {
+			return stored.at, nil
+		}
+	}
+	return time.Time{}, err
+}
+
+// progress is the time to which a consumer has caught up.
+type progress struct {
+	consumer string
+	at       time.Time
+}
+
+// raiseProgress raises caught_up_at of each consumer, and returns the stored values. Among several consumers it skips a
+// locked row until the next tick, so that none of them waits for another.
+func (s *Store) raiseProgress(ctx context.Context, all []progress) ([]progress, error) {
+	consumers := List(all, func(p progress) []any { return []any{p.consumer} })
+	raise := statement(`update @inbox_consumers set caught_up_at = {greatest coalesce(caught_up_at, first_seen_at), {time $2}}
+where consumer = $1`, all[0].consumer, Micros(all[0].at))
+	if len(all) > 1 {
+		raise = Change{
+			Table: "inbox_consumers", As: "c", Where: `c.consumer {in-texts $1}`, Lock: "try-lock",
+			Set: `caught_up_at = {greatest coalesce(caught_up_at, first_seen_at),
+  (select {time max(t.v)} from {list $2 k text, v bigint} as t where t.k = c.consumer)}`,
+		}.With(consumers, List(all, func(p progress) []any { return []any{p.consumer, p.at.UnixMicro()} }))
+	}
+	return call(ctx, s, "record the progress", func(ctx context.Context) (stored []progress, err error) {
+		err = s.write(ctx, raise, collect(statement(`select consumer, caught_up_at from @inbox_consumers where consumer {in-texts $1}`, consumers),
+			&stored, func(p *progress) []any { return []any{&p.consumer, (*column.Time)(&p.at)} }))
+		return stored, err
+	})
+}
+
+// readProgress returns the consumer's caught_up_at. If there is none yet, it stores the time of the first start.
+func (s *Store) readProgress(ctx context.Context, consumer string) (time.Time, error) {
 	return call(ctx, s, ofConsumer("record the progress", consumer), func(ctx context.Context) (at time.Time, err error) {
 		read := statement(`select caught_up_at from @inbox_consumers where consumer = $1`, consumer).ScanIfAny(new(bool), (*column.Time)(&at))
-		if !to.IsZero() {
-			err = s.write(ctx, statement(`update @inbox_consumers set caught_up_at = {greatest coalesce(caught_up_at, first_seen_at), {time $2}}
-where consumer = $1`, consumer, Micros(to)), read)
-			return at, err
-		}
 		if err := s.db.Read(ctx, read); err != nil || !at.IsZero() {
 			return at, err
 		}

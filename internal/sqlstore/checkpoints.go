@@ -74,11 +74,20 @@ func readCheckpoints(state *driver.CheckpointState, names ...string) Statement {
 }
 
 // Read implements driver.Checkpoints.
-func (c checkpoints) Read(ctx context.Context, names []string) (state driver.CheckpointState, err error) {
-	err = c.call(ctx, "read checkpoints", func(ctx context.Context) error {
-		return Retry(ctx, func() error { return c.store.db.Read(ctx, readCheckpoints(&state, names...)) })
+func (c checkpoints) Read(ctx context.Context, names []string) (driver.CheckpointState, error) {
+	all, err := c.store.shared.checkpoints.Do(ctx, names, func(ctx context.Context, names [][]string) (state driver.CheckpointState, err error) {
+		err = c.call(ctx, "read checkpoints", func(ctx context.Context) error {
+			return Retry(ctx, func() error { return c.store.db.Read(ctx, readCheckpoints(&state, slices.Concat(names...)...)) })
+		})
+		return state, err
 	})
-	return state, err
+	own := driver.CheckpointState{Server: all.Server, Rows: map[string]driver.Checkpoint{}}
+	for _, name := range names {
+		if row, found := all.Rows[name]; found {
+			own.Rows[name] = row
+		}
+	}
+	return own, err
 }
 
 // ReadPrimary implements driver.Checkpoints. It is like Read, but never reads from a standby.
@@ -241,30 +250,44 @@ func (c checkpoints) SaveLoss(ctx context.Context, l *driver.Loss) error {
 
 // Losses implements driver.Checkpoints.
 func (c checkpoints) Losses(ctx context.Context, consumer string) ([]driver.Loss, error) {
-	return c.losses(ctx, c.store.db.Read, consumer)
-}
-
-// PrimaryLosses implements driver.Checkpoints. It is like Losses, but never reads from a standby.
-func (c checkpoints) PrimaryLosses(ctx context.Context, consumer string) ([]driver.Loss, error) {
-	return c.losses(ctx, c.readPrimary, consumer)
-}
-
-// losses reads the unexpired reports of a consumer, or of all consumers if the name is empty, oldest first.
-func (c checkpoints) losses(ctx context.Context, run Runner, consumer string) ([]driver.Loss, error) {
-	type row struct {
-		id, consumer, report string
-		found                time.Time
-	}
-	var rows []row
-	query := statement(`select id, consumer, report, found_at from @inbox_losses
-where ($1 = '' or consumer = $1) and found_at >= {now} - {interval $2} order by found_at, id`, consumer, driver.LossRetention.Microseconds())
-	err := c.call(ctx, "read the reports of lost commits", func(ctx context.Context) (err error) {
-		rows, err = Query(ctx, run, query, func(r *row) []any { return []any{&r.id, &r.consumer, &r.report, (*column.Time)(&r.found)} })
-		return err
+	rows, err := c.store.shared.losses.Do(ctx, consumer, func(ctx context.Context, consumers []string) ([]lossRow, error) {
+		if len(consumers) > 1 { // Reports are rare, so read them all.
+			return c.readLosses(ctx, c.store.db.Read, "")
+		}
+		return c.readLosses(ctx, c.store.db.Read, consumers[0])
 	})
 	if err != nil {
 		return nil, err
 	}
+	return c.decodeLosses(ctx, c.store.db.Read, slices.DeleteFunc(slices.Clone(rows), func(r lossRow) bool { return consumer != "" && r.consumer != consumer }))
+}
+
+// PrimaryLosses implements driver.Checkpoints. It is like Losses, but never reads from a standby.
+func (c checkpoints) PrimaryLosses(ctx context.Context, consumer string) ([]driver.Loss, error) {
+	rows, err := c.readLosses(ctx, c.readPrimary, consumer)
+	if err != nil {
+		return nil, err
+	}
+	return c.decodeLosses(ctx, c.readPrimary, rows)
+}
+
+// lossRow is a row of inbox_losses.
+type lossRow struct {
+	id, consumer, report string
+	found                time.Time
+}
+
+// readLosses reads the unexpired reports of a consumer, or of all consumers if the name is empty, oldest first.
+func (c checkpoints) readLosses(ctx context.Context, run Runner, consumer string) ([]lossRow, error) {
+	query := statement(`select id, consumer, report, found_at from @inbox_losses
+where ($1 = '' or consumer = $1) and found_at >= {now} - {interval $2} order by found_at, id`, consumer, driver.LossRetention.Microseconds())
+	return call(ctx, c.store, "read the reports of lost commits", func(ctx context.Context) ([]lossRow, error) {
+		return Query(ctx, run, query, func(r *lossRow) []any { return []any{&r.id, &r.consumer, &r.report, (*column.Time)(&r.found)} })
+	})
+}
+
+// decodeLosses returns the reports in rows, without the records that have been read again.
+func (c checkpoints) decodeLosses(ctx context.Context, run Runner, rows []lossRow) ([]driver.Loss, error) {
 	var all []driver.Loss
 	for _, r := range rows {
 		var report storedLoss

@@ -21,6 +21,9 @@ import (
 // LeaseCopies implements [driver.Copier]. It leases the dead letters whose copies have been due longest, and skips
 // locked rows.
 func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver.ParkedRecord, error) {
+	if may, err := s.mayHaveDueCopies(ctx, r.Consumer, r.Pacer); !may {
+		return nil, err
+	}
 	return call(ctx, s, ofConsumer("lease copies", r.Consumer), func(ctx context.Context) ([]driver.ParkedRecord, error) {
 		if err := checkLease(r.Limit, r.For); err != nil {
 			return nil, err

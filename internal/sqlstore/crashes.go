@@ -13,15 +13,40 @@ import (
 //
 // In the SQL, @ precedes a table's name, and braces hold a macro; see macros.md. {replan} only guides the planner.
 
+// consumerRun is a row of inbox_runs.
+type consumerRun struct {
+	consumer string
+	driver.RunRecord
+}
+
 // Beat implements [driver.CrashCounter]. It stores a heartbeat of the Run r, and returns all Runs of the consumer as
 // they were before that heartbeat.
-func (s *Store) Beat(ctx context.Context, consumer string, r driver.RunRecord) ([]driver.RunRecord, error) {
-	return call(ctx, s, ofConsumer("record a run", consumer), func(ctx context.Context) (runs []driver.RunRecord, err error) {
-		before := statement(`select run_id, worker, host, {micros {now} - beat_at} from @inbox_runs where consumer = $1 order by run_id`, consumer)
-		err = s.write(ctx,
-			collect(before, &runs, func(r *driver.RunRecord) []any { return []any{&r.ID, &r.Worker, &r.Host, (*durationColumn)(&r.Age)} }),
-			statement(`insert into @inbox_runs (consumer, run_id, worker, host, started_at, beat_at) values ($1, $2, $3, $4, {now}, {now})
-on conflict (consumer, run_id) do update set beat_at = excluded.beat_at`, consumer, r.ID, Text(r.Worker), Text(r.Host)))
+func (s *Store) Beat(ctx context.Context, consumer string, r driver.RunRecord) (runs []driver.RunRecord, err error) {
+	all, err := s.shared.beat.Do(ctx, consumerRun{consumer, r}, s.beatAll)
+	for _, run := range all {
+		if run.consumer == consumer {
+			runs = append(runs, run.RunRecord)
+		}
+	}
+	return runs, err
+}
+
+// beatAll stores a heartbeat of each Run, and returns the Runs of their consumers as they were before.
+func (s *Store) beatAll(ctx context.Context, own []consumerRun) ([]consumerRun, error) {
+	var consumers []string
+	var rows [][]any
+	for _, r := range own {
+		consumers = append(consumers, r.consumer)
+		rows = append(rows, []any{r.consumer, r.ID, Text(r.Worker), Text(r.Host)})
+	}
+	return call(ctx, s, "record a run", func(ctx context.Context) (runs []consumerRun, err error) {
+		before := collect(statement(`select consumer, run_id, worker, host, {micros {now} - beat_at} from @inbox_runs where consumer {in-texts $1} order by run_id`,
+			TextList(consumers)), &runs, func(r *consumerRun) []any {
+			return []any{&r.consumer, &r.ID, &r.Worker, &r.Host, (*durationColumn)(&r.Age)}
+		})
+		beats := upsertRows(`insert into @inbox_runs (consumer, run_id, worker, host, started_at, beat_at)`, rows,
+			`on conflict (consumer, run_id) do update set beat_at = excluded.beat_at`)
+		err = s.write(ctx, append([]Statement{before}, beats...)...)
 		return runs, err
 	})
 }

@@ -190,6 +190,9 @@ func (s *Store) purgeParked(ctx context.Context, consumer, condition string, age
 	if limit < 1 {
 		return 0, nil
 	}
+	if may, err := s.mayHaveRows(ctx, consumer); !may {
+		return 0, err
+	}
 	return call(ctx, s, ofConsumer("purge dead messages", consumer), func(ctx context.Context) (int, error) {
 		old := Change{Table: "inbox_parked", As: "p", Hint: `{force-index inbox_parked_dead}`, Lock: "try-lock"}
 		old.Where = `p.consumer = $1 and ` + isDeadOrDiscarded + ` and ` + diedAt + ` < {start} - {interval $2} and ` + condition

@@ -67,6 +67,9 @@ func (h laneHolds) Held(ctx context.Context, consumer string, pacer *retry.PollP
 	// the unique index of a table that seems empty.
 	const query = `select p.id, p.lane, {micros p.lease_until} ` + pendingInLane + ` and ` + dueAt + ` between ` + holdMark + ` and ` + holdMark + `
   and p.token is null and p.lease_until > {start} {replan} order by ` + dueAt + ` limit $2`
+	if may, err := h.store.mayHaveDueRows(ctx, consumer, pacer); !may {
+		return nil, err
+	}
 	return call(ctx, h.store, ofConsumer("find held messages", consumer), func(ctx context.Context) ([]driver.HeldRow, error) {
 		search := h.store.newSearch(pacer)
 		rows, err := Query(ctx, search.read, statement(query, consumer, maxHeld), func(r *driver.HeldRow) []any {

@@ -72,8 +72,8 @@ func jsonText[T any](v T) string {
 	return string(text)
 }
 
-// saveInstance returns the upsert that stores a heartbeat of i.
-func saveInstance(i *driver.Instance) Statement {
+// instanceValues returns the values that saveHeartbeats stores for i.
+func instanceValues(i *driver.Instance) []any {
 	running := []storedRunning{}
 	stopped := 0
 	for _, r := range i.Running {
@@ -95,32 +95,51 @@ func saveInstance(i *driver.Instance) Statement {
 	if !i.ReadingSince.IsZero() {
 		report.ReadingAge = new(ageOf(i.ReadingSince))
 	}
-	return statement(`insert into @inbox_instances (consumer, destination, id, worker, report, running, stopped, started_at, beat_at)
-values ($1, $2, $3, $4, $5, $6, $7, {now}, {now})
-on conflict (consumer, destination, id) do update
-set report = excluded.report, running = excluded.running, stopped = excluded.stopped, beat_at = excluded.beat_at`,
-		i.Consumer, i.Destination, i.ID, Text(i.Worker), jsonText(report), jsonText(running), stopped)
+	return []any{i.Consumer, i.Destination, i.ID, Text(i.Worker), jsonText(report), jsonText(running), stopped}
+}
+
+// heartbeat holds the arguments of SaveInstances.
+type heartbeat struct {
+	instances []driver.Instance
+	sweep     bool
 }
 
 // SaveInstances implements [driver.InstanceRecorder]. It stores a heartbeat of each instance. If sweep is true, it also
 // deletes the rows of stopped and lost instances, and the expired rows of the audit log.
 func (s *Store) SaveInstances(ctx context.Context, instances []driver.Instance, sweep bool) error {
-	return s.db.Call(ctx, "save a heartbeat", func(ctx context.Context) error {
-		var writes []Statement
-		for n := range instances {
-			i := &instances[n]
-			if sweep {
-				writes = append(writes, statement(`delete from @inbox_instances where beat_at < {now} - {interval $3}
-  or consumer = $1 and destination = $2 and (stopped = 1 or beat_at < {now} - {interval $4})`,
-					i.Consumer, i.Destination, instanceRetention.Microseconds(), lostRetention.Microseconds()))
-			}
-			writes = append(writes, saveInstance(i))
-		}
-		if err := s.write(ctx, writes...); err != nil || !sweep {
-			return err
-		}
-		return s.write(ctx, PurgeActions)
+	_, err := s.shared.saveInstances.Do(ctx, heartbeat{instances, sweep}, func(ctx context.Context, all []heartbeat) (struct{}, error) {
+		return struct{}{}, s.db.Call(ctx, "save a heartbeat", func(ctx context.Context) error { return s.saveHeartbeats(ctx, all) })
 	})
+	return err
+}
+
+func (s *Store) saveHeartbeats(ctx context.Context, all []heartbeat) error {
+	var rows [][]any
+	var consumers, destinations []string // of the instances to sweep
+	for _, h := range all {
+		for n := range h.instances {
+			i := &h.instances[n]
+			rows = append(rows, instanceValues(i))
+			if h.sweep {
+				consumers = append(consumers, i.Consumer)
+				destinations = append(destinations, i.Destination)
+			}
+		}
+	}
+	writes := upsertRows(`insert into @inbox_instances (consumer, destination, id, worker, report, running, stopped, started_at, beat_at)`, rows,
+		`on conflict (consumer, destination, id) do update
+set report = excluded.report, running = excluded.running, stopped = excluded.stopped, beat_at = excluded.beat_at`)
+	if len(consumers) == 0 {
+		return s.write(ctx, writes...)
+	}
+	// Each row has either a consumer or a destination, so the two lists match no other pairs.
+	sweep := statement(`delete from @inbox_instances where beat_at < {now} - {interval $3}
+  or consumer {in-texts $1} and destination {in-texts $2} and (stopped = 1 or beat_at < {now} - {interval $4})`,
+		TextList(consumers), TextList(destinations), instanceRetention.Microseconds(), lostRetention.Microseconds())
+	if err := s.write(ctx, append([]Statement{sweep}, writes...)...); err != nil {
+		return err
+	}
+	return s.write(ctx, PurgeActions)
 }
 
 // PurgeActions deletes the expired rows of inbox_actions, the operators' audit log.
@@ -129,30 +148,43 @@ var PurgeActions = Change{Table: "inbox_actions", As: "a", Where: `a.expires_at 
 // Instances implements [driver.InstanceRecorder]. It returns the instances of a consumer, or all instances if the name
 // is empty. An instance is live if it has not stopped, and its last heartbeat is more recent than
 // driver.InstanceTimeout.
-func (s *Store) Instances(ctx context.Context, consumer string) ([]driver.Instance, error) {
-	type row struct {
-		driver.Instance
-		report, running string
+func (s *Store) Instances(ctx context.Context, consumer string) (all []driver.Instance, err error) {
+	rows, err := s.shared.instances.Do(ctx, consumer, s.readInstances)
+	for _, r := range rows {
+		if consumer != "" && r.Consumer != consumer {
+			continue
+		}
+		if err := decodeInstance(&r.Instance, r.report, r.running); err != nil {
+			return nil, fmt.Errorf("read the instances: decode the report of %s: %w", r.Worker, err)
+		}
+		all = append(all, r.Instance)
 	}
-	return call(ctx, s, "read the instances", func(ctx context.Context) (all []driver.Instance, err error) {
-		rows, err := Query(ctx, s.db.Read, statement(`select consumer, destination, id, worker, report, running, stopped = 1,
-  stopped = 0 and beat_at > {now} - {interval $2}, started_at, beat_at
-from @inbox_instances where $1 = '' or consumer = $1`, consumer, driver.InstanceTimeout.Microseconds()), func(r *row) []any {
+	slices.SortFunc(all, func(a, b driver.Instance) int {
+		return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Destination, b.Destination), a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID))
+	})
+	return all, err
+}
+
+// instanceRow is a row of inbox_instances whose JSON is not decoded yet.
+type instanceRow struct {
+	driver.Instance
+	report, running string
+}
+
+// readInstances reads the rows of these consumers, or all rows if a name is empty.
+func (s *Store) readInstances(ctx context.Context, consumers []string) ([]instanceRow, error) {
+	query := statement(`select consumer, destination, id, worker, report, running, stopped = 1,
+  stopped = 0 and beat_at > {now} - {interval $1}, started_at, beat_at from @inbox_instances`, driver.InstanceTimeout.Microseconds())
+	if !slices.Contains(consumers, "") {
+		query.SQL += ` where consumer {in-texts $2}`
+		query.Args = append(query.Args, TextList(consumers))
+	}
+	return call(ctx, s, "read the instances", func(ctx context.Context) ([]instanceRow, error) {
+		return Query(ctx, s.db.Read, query, func(r *instanceRow) []any {
 			return []any{
 				&r.Consumer, &r.Destination, &r.ID, &r.Worker, &r.report, &r.running, &r.Stopped, &r.Live, (*column.Time)(&r.Started), (*column.Time)(&r.Beat),
 			}
 		})
-		for n := range rows {
-			r := &rows[n]
-			if err := decodeInstance(&r.Instance, r.report, r.running); err != nil {
-				return nil, fmt.Errorf("decode the report of %s: %w", r.Worker, err)
-			}
-			all = append(all, r.Instance)
-		}
-		slices.SortFunc(all, func(a, b driver.Instance) int {
-			return cmp.Or(cmp.Compare(a.Consumer, b.Consumer), cmp.Compare(a.Destination, b.Destination), a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID))
-		})
-		return all, err
 	})
 }
 

@@ -246,27 +246,11 @@ func (s *Store) PollOutbox(ctx context.Context, destinations []string, pacer *re
 
 // destinationsWhere returns the destinations that meet a condition. The function condition gets an SQL expression for a
 // destination's name, and returns the SQL to test. pacer gets the cost of the search.
-//
-// One query normally tests all destinations. Citus (Sharded) needs a query for each. So does MySQL (ConstantRanges),
-// where a subquery uses an index range only if the name is a constant.
-func (s *Store) destinationsWhere(ctx context.Context, pacer *retry.PollPacer, destinations []string, condition func(destination string) string) (all []string, err error) {
+func (s *Store) destinationsWhere(ctx context.Context, pacer *retry.PollPacer, destinations []string, condition func(destination string) string) ([]string, error) {
 	search := s.newSearch(pacer)
-	defer func() { search.record(len(destinations), err) }()
-	if !s.Sharded() && !s.db.Dialect().ConstantRanges {
-		names := List(destinations, func(name string) []any { return []any{name} })
-		return Query(ctx, search.read, statement(`select d.name from {list $1 name text} as d where (`+condition(`d.name`)+`) {replan}`, names),
-			func(name *string) []any { return []any{name} })
-	}
-	for _, name := range destinations { // Citus cannot run a query on all shards for each row of a list.
-		found, err := exists(ctx, search.read, `where `+condition(`$1`), name)
-		if err != nil {
-			return nil, err
-		}
-		if found {
-			all = append(all, name)
-		}
-	}
-	return all, nil
+	all, err := search.namesWhere(ctx, destinations, condition)
+	search.record(len(destinations), err)
+	return all, err
 }
 
 // hasWork returns the SQL condition that a destination has a queued row, or a rejected row whose retry is due.

@@ -289,6 +289,9 @@ from (select p.state, p.parked_at from @inbox_parked as p {force-index inbox_par
 
 // CountParked implements [driver.ParkedAdmin].
 func (s *Store) CountParked(ctx context.Context, consumer string, limit int) (driver.ParkedCount, error) {
+	if may, err := s.mayHaveRows(ctx, consumer); !may {
+		return driver.ParkedCount{}, err
+	}
 	return call(ctx, s, ofConsumer("count parked messages", consumer), func(ctx context.Context) (n driver.ParkedCount, err error) {
 		err = s.db.Read(ctx, statement(countParked, consumer, limit).Scan(&n.Retry, &n.Waiting, (*column.Time)(&n.Oldest), &n.Dead))
 		return n, err

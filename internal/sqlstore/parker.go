@@ -35,6 +35,9 @@ func byID(a, b driver.ParkedRecord) int { return cmp.Compare(a.ID, b.ID) }
 // Lease implements [driver.Parker]. It searches for the rows that can run now, and leases up to r.Limit of them. The
 // result's Next is the time until the next call may find more. If nothing is due, it writes nothing.
 func (s *Store) Lease(ctx context.Context, r driver.LeaseRequest) (driver.Leased, error) {
+	if may, err := s.mayHaveDueRows(ctx, r.Consumer, r.Pacer); !may {
+		return driver.Leased{Next: -1}, err
+	}
 	return call(ctx, s, ofConsumer("lease parked messages", r.Consumer), func(ctx context.Context) (leased driver.Leased, err error) {
 		if err := checkLease(r.Limit, r.For); err != nil {
 			return leased, err

@@ -2,6 +2,7 @@ package sqlstore
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/column"
@@ -37,7 +38,12 @@ func withoutExpiry(p driver.Pause) driver.Pause {
 // Pauses implements [driver.Pauser]. It returns the operators' pauses that have not ended. With ofWorkers it also
 // returns those that processes have reported.
 func (s *Store) Pauses(ctx context.Context, ofWorkers bool) ([]driver.Pause, error) {
-	return call(ctx, s, "read pauses", func(ctx context.Context) ([]driver.Pause, error) { return Pauser(s.db.Read).Pauses(ctx, ofWorkers) })
+	all, err := s.shared.pauses.Do(ctx, ofWorkers, func(ctx context.Context, ofWorkers []bool) ([]driver.Pause, error) {
+		return call(ctx, s, "read pauses", func(ctx context.Context) ([]driver.Pause, error) {
+			return Pauser(s.db.Read).Pauses(ctx, slices.Contains(ofWorkers, driver.AllPauses))
+		})
+	})
+	return slices.DeleteFunc(slices.Clone(all), func(p driver.Pause) bool { return p.Worker != "" && !ofWorkers }), err
 }
 
 // SavePause implements [driver.Pauser].

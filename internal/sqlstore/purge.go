@@ -56,8 +56,26 @@ const (
 // meanwhile.
 const purgeLease = 10 * time.Second
 
-// Purge implements [driver.Purger].
+// workerStep is a step, and the worker that has taken it.
+type workerStep struct {
+	driver.PurgeStep
+	worker string
+}
+
+// Purge implements [driver.Purger]. Among the periodic calls of one tick, the first takes the step, and the others get
+// Busy.
 func (s *Store) Purge(ctx context.Context, r driver.PurgeRequest) (driver.PurgeStep, error) {
+	step, err := s.shared.purge.Do(ctx, r, func(ctx context.Context, all []driver.PurgeRequest) (workerStep, error) {
+		step, err := s.purgeOnce(ctx, all[0])
+		return workerStep{step, all[0].Worker}, err
+	})
+	if err == nil && step.worker != r.Worker {
+		return driver.PurgeStep{Busy: true}, nil
+	}
+	return step.PurgeStep, err
+}
+
+func (s *Store) purgeOnce(ctx context.Context, r driver.PurgeRequest) (driver.PurgeStep, error) {
 	return call(ctx, s, "purge", func(ctx context.Context) (step driver.PurgeStep, err error) {
 		switch {
 		case r.Limit < 1:

@@ -3,6 +3,7 @@ package sqlstore
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore/pgadvice"
@@ -16,9 +17,20 @@ func (s *Store) SampleServer(ctx context.Context, withHolder bool) (driver.Serve
 	if !d.isPostgres() {
 		return driver.ServerSample{}, errors.ErrUnsupported
 	}
-	return call(ctx, s, "read the oldest transaction and the policies", func(ctx context.Context) (driver.ServerSample, error) {
-		return pgadvice.ReadSample(ctx, rowScanner{s.db}, d.prefix, withHolder)
+	group := &s.shared.sampleAll
+	if !withHolder {
+		group = &s.shared.sampleNoHolder
+	}
+	sample, err := group.Do(ctx, withHolder, func(ctx context.Context, _ []bool) (driver.ServerSample, error) {
+		return call(ctx, s, "read the oldest transaction and the policies", func(ctx context.Context) (driver.ServerSample, error) {
+			return pgadvice.ReadSample(ctx, rowScanner{s.db}, d.prefix, withHolder)
+		})
 	})
+	sample.Restricted = slices.Clone(sample.Restricted)
+	if sample.Oldest != nil {
+		sample.Oldest = new(*sample.Oldest)
+	}
+	return sample, err
 }
 
 // rowScanner implements advice.Scanner.

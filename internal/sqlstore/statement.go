@@ -153,7 +153,7 @@ var primaryKeys = map[string]string{
 	"inbox": ofKey, "inbox_replays": ofKey, "inbox_steps": ofKey + ", step", "inbox_starts": ofKey + ", fingerprint",
 	"inbox_outbox": "tenant, id", "inbox_scheduled": "tenant, id", "inbox_pauses": "worker, consumer, destination",
 	"inbox_horizons": "consumer, source", "inbox_rereads": "consumer, source, id", "inbox_runs": "consumer, run_id",
-	"inbox_called_keys": "consumer, key_hash", "inbox_repair_keys": ofKey,
+	"inbox_called_keys": "consumer, key_hash", "inbox_repair_keys": ofKey, "inbox_consumers": "consumer",
 }
 
 // Key lists the columns that identify a row.

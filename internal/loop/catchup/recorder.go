@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/loop/job"
@@ -66,13 +67,13 @@ func (r *Recorder) Run(ctx context.Context) {
 	interval := min(max(r.Window/intervalsPerWindow, shortestInterval), longestInterval)
 	failures := job.FailureLog{Failed: "inbox: the progress cannot be recorded, so no key expires", Recovered: "inbox: the progress is recorded again"}
 	var last time.Time
-	for retry.Sleep(ctx, interval) && r.WaitForDatabase(ctx) {
+	for retry.Sleep(ctx, cadence.Until(interval)) && r.WaitForDatabase(ctx) {
 		// With a short window, the usual heartbeats are too rare to give each reading new data.
 		if interval < health.HeartbeatInterval {
 			r.Heartbeat.Signal()
 		}
 		var err error
-		if last, err = r.step(ctx, last); ctx.Err() == nil {
+		if last, err = r.step(cadence.Periodic(ctx, interval), last); ctx.Err() == nil {
 			failures.Note(ctx, r.Env, err)
 		}
 	}

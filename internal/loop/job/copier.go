@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -58,6 +59,7 @@ type Copier struct {
 	unrecorded []driver.Lease // copies that the broker has confirmed, but the store has not yet recorded
 	dbFailures FailureLog
 	pacer      retry.PollPacer
+	isIdle     bool // the last poll has leased nothing
 }
 
 // failure is the history of a row that could not be published.
@@ -120,11 +122,14 @@ func (c *Copier) copyDue(ctx, grace context.Context) time.Duration {
 	lease := max(5*c.cfg.Timeout, time.Second)
 	until := time.Now().Add(lease)
 	callCtx, cancel := context.WithTimeout(ctx, PollTimeout)
+	if c.isIdle {
+		callCtx = cadence.Periodic(callCtx, c.cfg.Interval)
+	}
 	rows, err := c.cfg.Store.LeaseCopies(callCtx, driver.CopyRequest{Pacer: &c.pacer, Consumer: c.cfg.Consumer, Limit: batchSize, For: lease})
 	cancel()
 	c.noteStore(ctx, "lease", err)
-	if err != nil || len(rows) == 0 {
-		return c.cfg.Interval
+	if c.isIdle = err != nil || len(rows) == 0; c.isIdle {
+		return cadence.Until(c.cfg.Interval)
 	}
 	r := c.publish(ctx, grace, rows, until)
 	outageDelay := c.rescheduleFailed(ctx, r)

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -49,8 +50,8 @@ func (g *CrashGuard) Start(ctx context.Context) {
 
 // Heartbeat records that this Run is alive, until ctx is canceled.
 func (g *CrashGuard) Heartbeat(ctx context.Context) {
-	for retry.Sleep(ctx, heartbeatInterval) {
-		g.beat(ctx)
+	for retry.Sleep(ctx, cadence.Until(heartbeatInterval)) {
+		g.beat(cadence.Periodic(ctx, heartbeatInterval))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -32,14 +33,14 @@ type DeadLetterPurger struct {
 // Run purges until ctx is canceled.
 func (d DeadLetterPurger) Run(ctx context.Context) {
 	for delay := retry.Jitter(time.Minute); retry.Sleep(ctx, delay) && d.WaitForDatabase(ctx); {
-		n, err := d.purge(ctx)
+		n, err := d.purge(cadence.Periodic(ctx, deadInterval))
 		switch {
 		case err != nil && ctx.Err() == nil:
 			d.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: purge of dead letters failed", slog.Any("error", err))
 		case n > 0:
 			d.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: dead letters purged", slog.Int("messages", n), slog.Duration("older_than", d.Retention))
 		}
-		delay = deadInterval
+		delay = cadence.Until(deadInterval)
 		if n >= deadLimit {
 			delay = deadPause
 		}

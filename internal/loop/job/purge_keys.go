@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -54,7 +55,11 @@ func (k KeyPurger) Run(ctx context.Context) {
 	// another process is purging, and Left that there is more to do now.
 	for delay := k.FirstDelay; retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
 		start := time.Now()
-		step, err := round.Step(ctx, k.Store, request, StatementTimeout)
+		stepCtx := ctx
+		if !round.Unfinished {
+			stepCtx = cadence.Periodic(ctx, k.Every/idleDivisor)
+		}
+		step, err := round.Step(stepCtx, k.Store, request, StatementTimeout)
 		took := time.Since(start)
 		if err != nil && ctx.Err() != nil {
 			return
@@ -83,18 +88,19 @@ func (k KeyPurger) leavesBacklog(step driver.PurgeStep) bool {
 }
 
 // delayAfter returns the time until the next step. While work is left it is at least as long as the
-// last step, so that the purge uses at most half of one connection's time.
+// last step, so that the purge uses at most half of one connection's time. Otherwise it ends on a tick, at which the
+// purgers of a process share one step.
 func (k KeyPurger) delayAfter(step driver.PurgeStep, took time.Duration, err error) time.Duration {
 	switch {
 	case err != nil:
 		return retry.HalfJitter(max(k.Every, took))
 	case step.Busy:
-		return busyFactor * retry.HalfJitter(k.Every)
+		return cadence.Extend(busyFactor*retry.HalfJitter(k.Every), k.Every)
 	case step.Left:
 		return max(k.MinPause, took)
 	// Wait is the time until the next known work. It is negative if no key will expire.
-	case step.Wait < 0:
-		return retry.HalfJitter(k.Every)
+	case step.Wait < 0, step.Wait >= k.Every && took <= k.Every:
+		return cadence.Extend(retry.HalfJitter(k.Every), k.Every)
 	}
-	return retry.HalfJitter(max(k.Every/idleDivisor, took, min(step.Wait, k.Every)))
+	return cadence.Extend(retry.HalfJitter(max(k.Every/idleDivisor, took, min(step.Wait, k.Every))), k.Every/idleDivisor)
 }

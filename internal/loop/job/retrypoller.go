@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/loop/pause"
@@ -87,6 +88,7 @@ type RetryPoller struct {
 
 	// Only Run uses these, and Close after it.
 	lastPoll   time.Time
+	tick       time.Time      // when the next poll is due if nothing asks for an earlier one
 	lastReplay time.Time      // when a poll last found a row of a replay; see replayWatch
 	surplusAt  time.Time      // see surplusTime
 	unreleased []driver.Lease // their release has failed
@@ -221,7 +223,9 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 		return ours && !p.lastPoll.Before(l.until)
 	})
 	p.mu.Lock()
-	p.due = p.lastPoll.Add(p.cfg.Interval)
+	isIdle := p.due.Equal(p.tick) && !p.tick.IsZero() && p.leased == 0
+	p.tick = cadence.Next(p.lastPoll, p.cfg.Interval)
+	p.due = p.tick
 	p.restUntil = p.lastPoll.Add(min(restFactor*p.pollTime, minInterval))
 	for _, d := range expired {
 		p.forget(d)
@@ -234,19 +238,13 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 	if len(expired) > 0 {
 		return nil // Our workers are too busy: let other processes lease these rows.
 	}
-	lasting, end := retry.Outlast(ctx, stopGrace)
-	defer end()
-	callCtx, cancel := context.WithTimeout(lasting, PollTimeout)
-	defer cancel()
-	leased, err := p.cfg.Store.Lease(callCtx, driver.LeaseRequest{
-		Pacer: &p.pacer, Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
-	})
+	leased, timedOut, err := p.lease(ctx, limit, maxBytes, isIdle)
 	if driver.IsSetupError(err) {
 		return err
 	}
 	if err != nil {
 		p.cfg.Failed(err)
-		p.failed(ctx, err, callCtx.Err() != nil)
+		p.failed(ctx, err, timedOut)
 		return nil
 	}
 	// The database works again, so end the pause or the series of rejected connections that the poller has reported.
@@ -256,7 +254,9 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 		p.cfg.Gate.Committed()
 	}
 	p.failures.Note(ctx, p.cfg.Env, nil)
-	p.pollTime = time.Since(p.lastPoll)
+	if !isIdle { // An idle poll has also waited for those of the other consumers.
+		p.pollTime = time.Since(p.lastPoll)
+	}
 	if len(leased.Rows) > 0 {
 		p.surplusAt = time.Now().Add(surplusTime)
 	}
@@ -288,6 +288,22 @@ func (p *RetryPoller) poll(ctx context.Context, maxBytes int64) error {
 		p.PollIn(next)
 	}
 	return nil
+}
+
+// lease calls the store. If isIdle is true, nothing suggests that a row is due, so the call is shared with the process's
+// other consumers.
+func (p *RetryPoller) lease(ctx context.Context, limit int, maxBytes int64, isIdle bool) (_ driver.Leased, timedOut bool, _ error) {
+	ctx, end := retry.Outlast(ctx, stopGrace)
+	defer end()
+	ctx, cancel := context.WithTimeout(ctx, PollTimeout)
+	defer cancel()
+	if isIdle {
+		ctx = cadence.Periodic(ctx, p.cfg.Interval)
+	}
+	leased, err := p.cfg.Store.Lease(ctx, driver.LeaseRequest{
+		Pacer: &p.pacer, Consumer: p.cfg.Consumer, Limit: limit, MaxBytes: maxBytes, For: p.cfg.Lease, Worker: p.cfg.Worker, Order: p.cfg.Order,
+	})
+	return leased, ctx.Err() != nil, err
 }
 
 // rest delays the next poll if the last ones were expensive. Leases are still released meanwhile.

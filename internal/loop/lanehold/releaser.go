@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -44,6 +45,7 @@ func (r *Releaser) Release(ctx context.Context) (Round, error) {
 	if len(rows) == 0 {
 		return r.note(nil, time.Time{}), nil
 	}
+	ctx = cadence.Urgent(ctx)
 	now, err := r.Store.Now(ctx)
 	if err != nil {
 		return Round{}, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/loop/job"
 )
@@ -48,16 +49,19 @@ func NewWatcher(env job.Env, store driver.LaneHolds, report func(ctx context.Con
 // Step makes one round, and returns the time until the next.
 func (w *Watcher) Step(ctx context.Context) time.Duration {
 	if w.env.DatabaseIsDown() {
-		return idleInterval
+		return cadence.Until(idleInterval)
 	}
 	callCtx, cancel := context.WithTimeout(ctx, job.StatementTimeout)
 	defer cancel()
+	if len(w.releaser.seen) == 0 && time.Since(w.lastNew) >= busyTime {
+		callCtx = cadence.Periodic(callCtx, idleInterval)
+	}
 	round, err := w.releaser.Release(callCtx)
 	if err != nil {
 		if len(w.releaser.seen) > 0 { // Otherwise no row is known to wait, and the retry poller logs failures of the database.
 			w.failures.Note(ctx, w.env, err)
 		}
-		return idleInterval
+		return cadence.Until(idleInterval)
 	}
 	w.failures.Note(ctx, w.env, nil)
 	if round.Gone {
@@ -75,5 +79,8 @@ func (w *Watcher) Step(ctx context.Context) time.Duration {
 		interval = heldInterval
 	}
 	interval = min(max(interval, time.Duration(w.instances)*perInstance), idleInterval)
+	if interval == idleInterval {
+		interval = cadence.Until(idleInterval)
+	}
 	return max(interval, w.releaser.pacer.Rest(ctx))
 }

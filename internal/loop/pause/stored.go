@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/primitives"
 	"github.com/ackafter/ackafter/internal/retry"
@@ -51,8 +52,16 @@ type storeSync struct {
 func (g *Gate) Watch(ctx context.Context) {
 	g.store.watchers.Add(1)
 	defer g.store.watchers.Add(-1)
-	for retry.Sleep(ctx, minSyncInterval) && retry.SleepOrWake(ctx, syncInterval-minSyncInterval, g.store.failed) && g.Wait(ctx, Job) {
-		_ = g.sync(ctx, syncTimeout, readNow) // The loop itself reports an outage.
+	for {
+		tick := cadence.Next(time.Now(), syncInterval)
+		if !retry.Sleep(ctx, minSyncInterval) || !retry.SleepOrWake(ctx, time.Until(tick), g.store.failed) || !g.Wait(ctx, Job) {
+			return
+		}
+		syncCtx := ctx
+		if !time.Now().Before(tick) {
+			syncCtx = cadence.Periodic(ctx, syncInterval)
+		}
+		_ = g.sync(syncCtx, syncTimeout, readNow) // The loop itself reports an outage.
 	}
 }
 
