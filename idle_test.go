@@ -55,7 +55,7 @@ func (s *leaseCounter) Lease(ctx context.Context, r driver.LeaseRequest) (driver
 	return s.Store.Lease(ctx, r)
 }
 
-// Without sharing, there would be 2.5 statements for each poll of a job.
+// Without sharing, there would be more than two statements for each poll of a job.
 func TestIdleJobsShareTheirPolls(t *testing.T) {
 	t.Parallel()
 	var statements pollCounter
@@ -65,7 +65,7 @@ func TestIdleJobsShareTheirPolls(t *testing.T) {
 	store := &leaseCounter{Store: r.store}
 	app := must(ackafter.New(inbox.Store[*sql.Tx](store), &ackafter.Config{Logger: r.logger()}))
 	for i := range idleParts {
-		app.Job(partName(i), note, nil)
+		app.Job(partName(i), note, &ackafter.JobConfig[string]{Inbox: &inbox.Config{Parking: inbox.Parking{Poll: time.Second}}})
 	}
 	r.start(app)
 	r.eventually("every job is idle", func() bool {
@@ -76,7 +76,7 @@ func TestIdleJobsShareTheirPolls(t *testing.T) {
 		return n == idleParts
 	})
 	sent, polls := statements.Load(), store.polls.Load()
-	r.eventually("three rounds of polls", func() bool { return store.polls.Load() >= polls+3*idleParts })
+	r.eventually("two rounds of polls", func() bool { return store.polls.Load() >= polls+2*idleParts })
 	if sent, polls = statements.Load()-sent, store.polls.Load()-polls; sent > polls {
 		t.Errorf("%d polls have sent %d statements", polls, sent)
 	}

@@ -27,7 +27,7 @@ const (
 // statements, including BEGIN and COMMIT. The server's transaction ids count the writing transactions, so nothing else
 // may use the server.
 func BenchmarkIdleCost(b *testing.B) {
-	for _, c := range []struct{ processes, consumers, relays int }{{1, 1, 0}, {1, 0, 1}, {3, 5, 1}} {
+	for _, c := range []struct{ processes, consumers, relays int }{{1, 1, 0}, {1, 50, 0}, {1, 0, 1}, {3, 5, 1}} {
 		b.Run(fmt.Sprintf("processes=%d/consumers=%d/relays=%d", c.processes, c.consumers, c.relays), func(b *testing.B) {
 			d := scratchDatabase(b)
 			var statements statementCounter

@@ -3,8 +3,10 @@ package inbox
 import (
 	"context"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
@@ -12,7 +14,6 @@ import (
 	"github.com/ackafter/ackafter/internal/intake"
 	"github.com/ackafter/ackafter/internal/loop/lanehold"
 	"github.com/ackafter/ackafter/internal/process"
-	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sourcelink"
 )
 
@@ -27,12 +28,12 @@ const (
 	sampleInterval = 2 * time.Second
 )
 
-// watchState recomputes the state of this Run until the stop begins. It runs apart from the heartbeats, because those
-// need the database. When a pause or a problem begins or ends, it requests a heartbeat at once, because an operator may
-// be waiting to see that change.
-func (r heartbeat) watchState(ctx context.Context) {
+// watchState starts a loop that recomputes the state of this Run until the stop begins. It runs apart from the
+// heartbeats, because those need the database. When a pause or a problem begins or ends, it requests a heartbeat at
+// once, because an operator may be waiting to see that change.
+func (r heartbeat) watchState(ctx context.Context, owner *sync.WaitGroup) {
 	var last driver.WorkState
-	for retry.Sleep(ctx, sampleInterval) {
+	cadence.Repeat(ctx, owner, sampleInterval, func() time.Duration {
 		h := r.engine.snapshot()
 		r.engine.health.retrying.logChange(ctx, r.log, &h)
 		state := h.Work.State
@@ -43,7 +44,8 @@ func (r heartbeat) watchState(ctx context.Context) {
 			r.jobs.heartbeatNow.Signal()
 		}
 		last = state
-	}
+		return sampleInterval
+	})
 }
 
 // send stores heartbeats until ctx is canceled. If the consumer can have held rows, which wait for running handlers to

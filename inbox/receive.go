@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/connbudget"
 	"github.com/ackafter/ackafter/internal/health/workstate"
 	"github.com/ackafter/ackafter/internal/loop/lanes"
@@ -239,15 +240,16 @@ const (
 	leaveCheckInterval = time.Second
 )
 
-// leaveGroupWithoutDatabase keeps the source out of its consumer group during a long outage of the database, until the
-// stop begins. It runs from the start of Run, because a source has partitions before its first Receive.
+// leaveGroupWithoutDatabase starts a loop that keeps the source out of its consumer group during a long outage of the
+// database, until the stop begins. It runs from the start of Run, because a source has partitions before its first
+// Receive.
 //
 // A process cannot tell whether the others have the database. If no process can reach it, the group is empty until one
 // can again.
 func (r *receiver) leaveGroupWithoutDatabase() {
 	hasLeft := false
 	joined := time.Now()
-	for retry.Sleep(r.receiveCtx, leaveCheckInterval) {
+	cadence.Repeat(r.receiveCtx, &r.goroutines, leaveCheckInterval, func() time.Duration {
 		since, cause := r.engine.gate.Database()
 		// A full pool means slow handlers, which must cause no rebalance.
 		lacksDatabase := cause != nil && !errors.Is(cause, ErrPoolFull)
@@ -259,5 +261,6 @@ func (r *receiver) leaveGroupWithoutDatabase() {
 			hasLeft = true
 		}
 		r.link.Presences.SetWithdrawn(hasLeft)
-	}
+		return leaveCheckInterval
+	})
 }

@@ -51,7 +51,7 @@ func consume(ctx context.Context, eng *engine, src broker.Source) (err error) {
 	inputs := registration.OfSource(source)
 	defer eng.setup.registration.Runs(inputs)()
 	in := &receiver{runner: r}
-	r.goroutines.Go(in.leaveGroupWithoutDatabase)
+	in.leaveGroupWithoutDatabase()
 	if err := r.waitForDatabase(inputs); err != nil {
 		stopReceiving(nil)
 		r.goroutines.Wait()

@@ -10,6 +10,7 @@ import (
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/integration_test/kit"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/pipeline"
@@ -44,6 +45,19 @@ func (w *workload[Tx]) pollIdle() {
 	_, err = w.store.CountScheduled(ctx, 10)
 	w.called(err)
 	_, err = w.store.Pauses(ctx, false)
+	w.called(err)
+}
+
+// pollShared sends the searches that the parts of a process share, for a consumer with rows and for one without.
+func (w *workload[Tx]) pollShared() {
+	ctx := cadence.Periodic(w.Context(), time.Millisecond)
+	for _, name := range []string{"idle", consumer} {
+		_, err := w.store.LaneHolds().Held(ctx, name, nil)
+		w.called(err)
+		_, err = w.store.PurgeDiscarded(ctx, name, century, 10)
+		w.called(err)
+	}
+	_, err := w.store.LeaseCopies(ctx, driver.CopyRequest{Consumer: "idle", Limit: 20, For: time.Hour})
 	w.called(err)
 }
 

@@ -49,6 +49,7 @@ func (w *workload[Tx]) run(d *database) {
 	w.relay()
 	w.makeSlot()
 	w.pollIdle()
+	w.pollShared()
 	w.countBacklog()
 	w.cleanUp()
 	w.runUntilReleased(d)

@@ -79,3 +79,27 @@ func TestCallerThatStopsLeavesTheRoundToTheOthers(t *testing.T) {
 		})
 	}
 }
+
+func TestOwnerWaitsForTheLastStep(t *testing.T) {
+	t.Parallel()
+	// Each step takes a second, and the third ends the loop.
+	for stopAt, want := range map[time.Duration]int{500 * time.Millisecond: 0, 1500 * time.Millisecond: 1, 2500 * time.Millisecond: 1, time.Hour: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), stopAt)
+			defer cancel()
+			var owner sync.WaitGroup
+			steps := 0
+			cadence.Repeat(ctx, &owner, time.Second, func() time.Duration {
+				<-time.After(time.Second)
+				if steps++; steps == 3 {
+					return cadence.End
+				}
+				return time.Second
+			})
+			owner.Wait()
+			if steps != want {
+				t.Errorf("stopped at %v: %d steps have ended, want %d", stopAt, steps, want)
+			}
+		})
+	}
+}

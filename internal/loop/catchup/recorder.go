@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/loop/job"
-	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -61,13 +61,16 @@ func (r *Recorder) Time() time.Time {
 	return time.Time{}
 }
 
-// Run records the progress until ctx is canceled. It stores the earlier of two consecutive readings, because a single
-// reading may miss a Run that is starting, or is taking over a partition.
-func (r *Recorder) Run(ctx context.Context) {
+// StartRecording starts a loop of owner that records the progress until ctx is canceled. It stores the earlier of two
+// consecutive readings, because a single reading may miss a Run that is starting, or is taking over a partition.
+func (r *Recorder) StartRecording(ctx context.Context, owner *sync.WaitGroup) {
 	interval := min(max(r.Window/intervalsPerWindow, shortestInterval), longestInterval)
 	failures := job.FailureLog{Failed: "inbox: the progress cannot be recorded, so no key expires", Recovered: "inbox: the progress is recorded again"}
 	var last time.Time
-	for retry.Sleep(ctx, cadence.Until(interval)) && r.WaitForDatabase(ctx) {
+	cadence.Repeat(ctx, owner, cadence.Until(interval), func() time.Duration {
+		if !r.WaitForDatabase(ctx) {
+			return cadence.End
+		}
 		// With a short window, the usual heartbeats are too rare to give each reading new data.
 		if interval < health.HeartbeatInterval {
 			r.Heartbeat.Signal()
@@ -76,7 +79,8 @@ func (r *Recorder) Run(ctx context.Context) {
 		if last, err = r.step(cadence.Periodic(ctx, interval), last); ctx.Err() == nil {
 			failures.Note(ctx, r.Env, err)
 		}
-	}
+		return cadence.Until(interval)
+	})
 }
 
 // step takes a reading: the time up to which the slowest instance has caught up, or zero if that is unknown. If both

@@ -54,7 +54,7 @@ type CrashGuard struct {
 	beats heartbeats
 }
 
-// NewCrashGuard returns a CrashGuard. Call Start, then Heartbeat, and Close at the end.
+// NewCrashGuard returns a CrashGuard. Call Start, then StartHeartbeats, and Close at the end.
 func NewCrashGuard(cfg CrashGuardConfig) *CrashGuard {
 	host, _ := os.Hostname() // Without it, only missing heartbeats show a crash.
 	g := &CrashGuard{

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // This file has the heartbeats by which a CrashGuard notices that another Run of the consumer has crashed. A Run
@@ -48,11 +47,12 @@ func (g *CrashGuard) Start(ctx context.Context) {
 	}
 }
 
-// Heartbeat records that this Run is alive, until ctx is canceled.
-func (g *CrashGuard) Heartbeat(ctx context.Context) {
-	for retry.Sleep(ctx, cadence.Until(heartbeatInterval)) {
+// StartHeartbeats starts a loop of owner that records that this Run is alive, until ctx is canceled.
+func (g *CrashGuard) StartHeartbeats(ctx context.Context, owner *sync.WaitGroup) {
+	cadence.Repeat(ctx, owner, cadence.Until(heartbeatInterval), func() time.Duration {
 		g.beat(cadence.Periodic(ctx, heartbeatInterval))
-	}
+		return cadence.Until(heartbeatInterval)
+	})
 }
 
 // Close records that this Run has stopped cleanly, even if ctx is canceled.

@@ -3,11 +3,11 @@ package job
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 const (
@@ -30,9 +30,12 @@ type DeadLetterPurger struct {
 	KeepDead, KeepBlocking bool
 }
 
-// Run purges until ctx is canceled.
-func (d DeadLetterPurger) Run(ctx context.Context) {
-	for delay := retry.Jitter(time.Minute); retry.Sleep(ctx, delay) && d.WaitForDatabase(ctx); {
+// Start starts a loop of owner that purges until ctx is canceled.
+func (d DeadLetterPurger) Start(ctx context.Context, owner *sync.WaitGroup) {
+	cadence.Repeat(ctx, owner, cadence.Until(time.Minute), func() time.Duration {
+		if !d.WaitForDatabase(ctx) {
+			return cadence.End
+		}
 		n, err := d.purge(cadence.Periodic(ctx, deadInterval))
 		switch {
 		case err != nil && ctx.Err() == nil:
@@ -40,11 +43,11 @@ func (d DeadLetterPurger) Run(ctx context.Context) {
 		case n > 0:
 			d.Log.LogAttrs(ctx, slog.LevelInfo, "inbox: dead letters purged", slog.Int("messages", n), slog.Duration("older_than", d.Retention))
 		}
-		delay = cadence.Until(deadInterval)
 		if n >= deadLimit {
-			delay = deadPause
+			return deadPause
 		}
-	}
+		return cadence.Until(deadInterval)
+	})
 }
 
 func (d DeadLetterPurger) purge(ctx context.Context) (int, error) {

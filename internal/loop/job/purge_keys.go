@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/ackafter/ackafter/internal/cadence"
@@ -42,10 +43,11 @@ type KeyPurger struct {
 	OnBacklog func(behind bool)
 }
 
-// Run purges until ctx is canceled. A failed step does not pause the consumer, whose own claims notice an outage.
+// Start starts a loop of owner that purges until ctx is canceled. A failed step does not pause the consumer, whose own
+// claims notice an outage.
 //
 //nolint:gosec // G404: the random numbers are no secrets.
-func (k KeyPurger) Run(ctx context.Context) {
+func (k KeyPurger) Start(ctx context.Context, owner *sync.WaitGroup) {
 	// Several Runs of one process need different names.
 	request := driver.PurgeRequest{Limit: k.Limit, Grace: k.Grace, Worker: k.Worker + "#" + strconv.FormatUint(uint64(rand.Uint32()), 16)}
 	failures := FailureLog{Failed: "inbox: expired keys cannot be purged", Recovered: "inbox: expired keys are purged again"}
@@ -53,7 +55,10 @@ func (k KeyPurger) Run(ctx context.Context) {
 	var round driver.PurgeRound
 	// A step first records expired keys as about to be purged (Marked), and a later step deletes them. Busy means that
 	// another process is purging, and Left that there is more to do now.
-	for delay := k.FirstDelay; retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
+	cadence.Repeat(ctx, owner, k.FirstDelay, func() time.Duration {
+		if !k.WaitForDatabase(ctx) {
+			return cadence.End
+		}
 		start := time.Now()
 		stepCtx := ctx
 		if !round.Unfinished {
@@ -62,7 +67,7 @@ func (k KeyPurger) Run(ctx context.Context) {
 		step, err := round.Step(stepCtx, k.Store, request, StatementTimeout)
 		took := time.Since(start)
 		if err != nil && ctx.Err() != nil {
-			return
+			return cadence.End
 		}
 		if k.OnStep != nil && (step.Marked+step.Deleted > 0 || err != nil) {
 			k.OnStep(step, took, err)
@@ -76,8 +81,8 @@ func (k KeyPurger) Run(ctx context.Context) {
 			k.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: expired keys purged", slog.Int("keys", deleted))
 			deleted = 0
 		}
-		delay = k.delayAfter(step, took, err)
-	}
+		return k.delayAfter(step, took, err)
+	})
 }
 
 // leavesBacklog reports whether this process has yet to catch up with the expired keys. step.Left alone does not say

@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,7 @@ func TestStepsStayLargeUnderSteadyTraffic(t *testing.T) {
 		defer cancel()
 		store := &steadyStore{markedTo: time.Now()}
 		var steps, marked int
+		var purging sync.WaitGroup
 		KeyPurger{
 			Log: slog.New(slog.DiscardHandler), Gate: pause.New(pause.Config{}),
 			Store: store, Every: time.Minute, Limit: 1000, Grace: time.Minute, MinPause: 10 * time.Millisecond,
@@ -39,7 +41,8 @@ func TestStepsStayLargeUnderSteadyTraffic(t *testing.T) {
 				steps++
 				marked += step.Marked
 			},
-		}.Run(ctx)
+		}.Start(ctx, &purging)
+		purging.Wait()
 		if behind := time.Since(store.markedTo); marked < 500*steps || behind > 75*time.Second {
 			t.Errorf("%d steps recorded %d keys, up to %v ago", steps, marked, behind)
 		}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/primitives"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // This file counts duplicates in memory and saves them periodically, so that handling a
@@ -73,7 +73,7 @@ type keyReplays struct {
 	last time.Time
 }
 
-// NewReplayLog returns a ReplayLog. Call Run, and Save when the loop has stopped.
+// NewReplayLog returns a ReplayLog. Call Start, and Save when the loop has stopped.
 func NewReplayLog(cfg ReplayLogConfig) *ReplayLog {
 	return &ReplayLog{cfg: cfg, ranges: map[assignment]*replayRange{}, keys: map[driver.Key]*keyReplays{}}
 }
@@ -165,15 +165,16 @@ func (l *ReplayLog) newRange(a assignment) *replayRange {
 	return r
 }
 
-// Run saves periodically until ctx is canceled.
-func (l *ReplayLog) Run(ctx context.Context) {
-	for retry.Sleep(ctx, l.cfg.Interval) {
+// Start starts a loop of owner that saves the duplicates periodically, until ctx is canceled.
+func (l *ReplayLog) Start(ctx context.Context, owner *sync.WaitGroup) {
+	cadence.Repeat(ctx, owner, l.cfg.Interval, func() time.Duration {
 		l.Save(ctx)
-	}
+		return l.cfg.Interval
+	})
 }
 
 // Save saves the new duplicates, even if ctx is canceled. It does nothing during an outage, so that
-// it does not delay a stop. It must not be called while Run runs.
+// it does not delay a stop. It must not be called while the loop of Start runs.
 func (l *ReplayLog) Save(ctx context.Context) {
 	if l == nil || l.cfg.DatabaseIsDown() {
 		return
