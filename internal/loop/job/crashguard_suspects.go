@@ -48,8 +48,8 @@ func (g *CrashGuard) Suspects(m GuardedMessage) bool {
 		return false
 	}
 	// The message comes back when its lease or its ack deadline has ended, after any number of others. But queues and
-	// tables deliver old messages first, so it is among the oldest. That can be wrong, as for a timer or without times.
-	// The crashes then repeat, until all messages are suspects.
+	// tables deliver old messages first, so it is usually among the oldest. That can be wrong, as for a timer, in a
+	// backlog of jobs, or without times. The crashes then repeat, until all messages are suspects.
 	limit := g.suspectLimit()
 	if len(g.dead) >= crashLoop || len(g.seen.oldest) < limit || m.Created.Before(g.seen.oldest[limit-1]) {
 		return true
