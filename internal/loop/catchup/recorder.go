@@ -5,13 +5,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/loop/job"
-	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -60,22 +61,26 @@ func (r *Recorder) Time() time.Time {
 	return time.Time{}
 }
 
-// Run records the progress until ctx is canceled. It stores the earlier of two consecutive readings, because a single
-// reading may miss a Run that is starting, or is taking over a partition.
-func (r *Recorder) Run(ctx context.Context) {
+// StartRecording starts a loop of owner that records the progress until ctx is canceled. It stores the earlier of two
+// consecutive readings, because a single reading may miss a Run that is starting, or is taking over a partition.
+func (r *Recorder) StartRecording(ctx context.Context, owner *sync.WaitGroup) {
 	interval := min(max(r.Window/intervalsPerWindow, shortestInterval), longestInterval)
 	failures := job.FailureLog{Failed: "inbox: the progress cannot be recorded, so no key expires", Recovered: "inbox: the progress is recorded again"}
 	var last time.Time
-	for retry.Sleep(ctx, interval) && r.WaitForDatabase(ctx) {
+	cadence.Repeat(ctx, owner, cadence.Until(interval), func() time.Duration {
+		if !r.WaitForDatabase(ctx) {
+			return cadence.End
+		}
 		// With a short window, the usual heartbeats are too rare to give each reading new data.
 		if interval < health.HeartbeatInterval {
 			r.Heartbeat.Signal()
 		}
 		var err error
-		if last, err = r.step(ctx, last); ctx.Err() == nil {
+		if last, err = r.step(cadence.Periodic(ctx, interval), last); ctx.Err() == nil {
 			failures.Note(ctx, r.Env, err)
 		}
-	}
+		return cadence.Until(interval)
+	})
 }
 
 // step takes a reading: the time up to which the slowest instance has caught up, or zero if that is unknown. If both

@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"os"
 	"strconv"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/ackafter/ackafter/internal/driver"
 )
@@ -23,25 +20,15 @@ import (
 // instead: a record that is committed before the handler runs, and removed after it. A mark costs two commits, so few
 // messages get one.
 //
-//  1. After a Run has crashed, the messages that it may have been running are suspects. They get a
-//     mark and run concurrently as usual, because an evicted pod must not slow the consumer.
-//  2. A suspect that still has that mark was running at a second crash. It runs alone in the
-//     process, under a mark of another kind.
+//  1. After a Run has crashed, the messages that it may have been running are suspects (see crashguard_suspects.go).
+//     They get a mark and run concurrently as usual, because an evicted pod must not slow the consumer.
+//  2. A suspect that still has that mark was running at a second crash. It is isolated (see
+//     crashguard_isolation.go), under a mark of another kind.
 //  3. With Config.MaxCrashes marks of that kind left over, it becomes a dead letter.
 //
 // The guard does not find a message that crashes the process after its handler has returned.
 
-// suspectFor is how long after a crash a delivery can be a suspect.
-const suspectFor = time.Hour
-
-// slots is a read-write lock whose wait a context can end. Each transaction holds one slot. An isolated message, which
-// runs alone, holds all of them. The lock spans the process, so that one consumer's message is not blamed for a crash
-// in another consumer.
-var slots = semaphore.NewWeighted(allSlots)
-
-const allSlots = math.MaxInt32
-
-// ErrGuardStopped means that the Run began to stop while a transaction was waiting for its slots.
+// ErrGuardStopped means that the Run began to stop while a transaction was waiting for an isolated message, or to be isolated.
 var ErrGuardStopped = errors.New("stopped while waiting for an isolated message")
 
 // CrashGuardConfig configures a CrashGuard.
@@ -62,16 +49,16 @@ type CrashGuard struct {
 	dead      map[string]time.Time // Runs that crashed, and when we noticed
 	revived   map[string]bool      // Runs that seemed dead but are alive
 	lastCrash time.Time            // when we noticed it; zero: none
-	marked    map[string]int       // suspects marked since then, by source partition
+	seen      suspicion
 
 	beats heartbeats
 }
 
-// NewCrashGuard returns a CrashGuard. Call Start, then Heartbeat, and Close at the end.
+// NewCrashGuard returns a CrashGuard. Call Start, then StartHeartbeats, and Close at the end.
 func NewCrashGuard(cfg CrashGuardConfig) *CrashGuard {
 	host, _ := os.Hostname() // Without it, only missing heartbeats show a crash.
 	g := &CrashGuard{
-		cfg: cfg, dead: map[string]time.Time{}, revived: map[string]bool{}, marked: map[string]int{},
+		cfg: cfg, dead: map[string]time.Time{}, revived: map[string]bool{}, seen: suspicion{marked: map[string]int{}},
 		self: driver.RunRecord{ID: strconv.Itoa(os.Getpid()) + "-" + rand.Text(), Worker: cfg.Worker, Host: host},
 	}
 	ownRuns.Store(g.self.ID, nil)
@@ -101,7 +88,7 @@ type markKind int
 
 const (
 	markRunning  markKind = iota // the message runs beside others (step 1)
-	markIsolated                 // the message runs alone (step 2)
+	markIsolated                 // the message is isolated (step 2)
 )
 
 // of returns the claim under which marks of this kind are counted. Stores count marks by key and fingerprint, so a
@@ -111,52 +98,6 @@ func (kind markKind) of(c driver.Claim) driver.Claim {
 		c.Fingerprint = append([]byte("running:"), c.Fingerprint...)
 	}
 	return c
-}
-
-// Suspects reports whether the message may have been running at a crash.
-func (g *CrashGuard) Suspects(m GuardedMessage) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	switch {
-	case m.Marks.marked:
-		return true
-	// There was no recent crash, or this is the message's first delivery.
-	case g.lastCrash.IsZero(), m.Deliveries == 1, time.Since(g.lastCrash) > suspectFor:
-		return false
-	// The message comes from the parked table, or was delivered before.
-	case m.Claim.Parked.ID != 0, m.Deliveries > 1:
-		return true
-	case !m.InLog && !g.isAfterCrash(m.Created):
-		return true // It comes back when its ack deadline has passed, after any number of other messages.
-	}
-	// The broker does not count deliveries. The messages that were running at the crash are among the first unhandled
-	// ones of their partition, so only those are suspects. If crashes repeat, suspect more messages.
-	limit := 2 * g.cfg.Workers
-	if len(g.dead) > 1 {
-		limit *= len(g.dead) * g.cfg.BatchSize
-	}
-	return g.marked[m.Claim.Source] < limit
-}
-
-// isAfterCrash reports whether a message is too new to have caused the last crash. If the clock that dated the message
-// is ahead, the result may be wrong, but only until a later crash. The caller holds g.mu.
-func (g *CrashGuard) isAfterCrash(created time.Time) bool {
-	const maxClockSkew = time.Minute
-	return created.After(g.lastCrash) && time.Until(created) < maxClockSkew
-}
-
-// RunShared calls run as soon as no message is running alone. It returns ErrGuardStopped if stop is canceled first.
-func (g *CrashGuard) RunShared(stop context.Context, run func() error) error {
-	return withSlots(stop, 1, run)
-}
-
-// withSlots calls run while it holds n slots. It returns ErrGuardStopped if stop is canceled while it waits for them.
-func withSlots(stop context.Context, n int64, run func() error) error {
-	if !slots.TryAcquire(n) && slots.Acquire(stop, n) != nil {
-		return ErrGuardStopped
-	}
-	defer slots.Release(n)
-	return run()
 }
 
 // Suspect is a message that may have been running at a crash, together with the function that runs its transaction.
@@ -172,23 +113,26 @@ type Suspect struct {
 }
 
 // RunSuspect commits a mark, calls s.Run, and removes the mark. If an earlier mark shows that the message was running
-// at a crash, it runs alone. RunSuspect returns ErrGuardStopped if stop is canceled first, or the store's error if it
+// at a crash, it is isolated. RunSuspect returns ErrGuardStopped if stop is canceled first, or the store's error if it
 // cannot commit a mark.
 func (g *CrashGuard) RunSuspect(ctx, stop context.Context, s Suspect) error {
 	return g.underMark(ctx, s, markRunning, func(crashes int) error {
 		if crashes <= 0 {
-			return withSlots(stop, 1, func() error { return s.Run(nil) })
+			return g.RunShared(stop, func() error { return s.Run(nil) })
 		}
-		return withSlots(stop, allSlots, func() error { return g.runIsolated(ctx, s) })
+		// Two unrelated kills must not make slow messages wait for each other. So they are kept apart only from the
+		// third crash on, unless one more crash would make them dead letters.
+		apart := crashes > 1 || g.cfg.MaxCrashes == 1
+		return isolate(stop, apart, func() error { return g.runIsolated(ctx, s) })
 	})
 }
 
-// runIsolated does steps 2 and 3 for a suspect. The caller holds all slots.
+// runIsolated does steps 2 and 3 for a suspect.
 func (g *CrashGuard) runIsolated(ctx context.Context, s Suspect) error {
-	s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the process crashed repeatedly with this message in progress: it runs alone")
+	s.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the process crashed repeatedly with this message in progress: it runs alone for its first seconds")
 	return g.underMark(ctx, s, markIsolated, func(crashes int) error {
 		if crashes >= g.cfg.MaxCrashes {
-			return s.Run(fmt.Errorf("inbox: the process died while it ran this message alone, %d times", crashes))
+			return s.Run(fmt.Errorf("inbox: the process died %d times while this message was isolated", crashes))
 		}
 		return s.Run(nil)
 	})
@@ -224,9 +168,7 @@ func (g *CrashGuard) mark(ctx context.Context, s Suspect, kind markKind) (int, e
 	switch {
 	case err == nil && count > 0 && !s.Marks.marked:
 		s.Marks.marked = true
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.marked[s.Claim.Source]++
+		g.noteMarked(&s.GuardedMessage)
 	case err == nil:
 	case ctx.Err() != nil && !errors.Is(err, ctx.Err()):
 		return 0, fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
-	"github.com/ackafter/ackafter/internal/retry"
 )
 
 // This file has the heartbeats by which a CrashGuard notices that another Run of the consumer has crashed. A Run
@@ -33,6 +33,7 @@ const (
 type heartbeats struct {
 	registered bool      // a heartbeat has succeeded
 	failing    bool      // the log says that heartbeats fail
+	kept       []string  // crashed Runs whose records stay until the stop; see suspicion.passedOver
 	trustAfter time.Time // before then, the age of other heartbeats means nothing
 }
 
@@ -46,11 +47,12 @@ func (g *CrashGuard) Start(ctx context.Context) {
 	}
 }
 
-// Heartbeat records that this Run is alive, until ctx is canceled.
-func (g *CrashGuard) Heartbeat(ctx context.Context) {
-	for retry.Sleep(ctx, heartbeatInterval) {
-		g.beat(ctx)
-	}
+// StartHeartbeats starts a loop of owner that records that this Run is alive, until ctx is canceled.
+func (g *CrashGuard) StartHeartbeats(ctx context.Context, owner *sync.WaitGroup) {
+	cadence.Repeat(ctx, owner, cadence.Until(heartbeatInterval), func() time.Duration {
+		g.beat(cadence.Periodic(ctx, heartbeatInterval))
+		return cadence.Until(heartbeatInterval)
+	})
 }
 
 // Close records that this Run has stopped cleanly, even if ctx is canceled.
@@ -64,7 +66,7 @@ func (g *CrashGuard) Close(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), heartbeatTimeout)
 	defer cancel()
-	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, g.self.ID); err != nil {
+	if err := g.cfg.Store.EndRuns(ctx, g.cfg.Consumer, append(g.beats.kept, g.self.ID)...); err != nil {
 		g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: the stop could not be recorded: the next run will treat it as a crash", slog.Any("error", err))
 	}
 }
@@ -103,6 +105,7 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
+	g.beats.kept = nil
 	for _, run := range runs {
 		noticed, known := g.dead[run.ID]
 		switch {
@@ -115,14 +118,16 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 			if len(g.dead) == 0 {
 				g.lastCrash = time.Time{}
 			}
+		case known && min(run.Age, now.Sub(noticed)) <= 2*deadAfter: // Other Runs have yet to notice it.
+		case known && g.seen.passedOver && now.Sub(noticed) <= suspectFor:
+			g.beats.kept = append(g.beats.kept, run.ID)
 		case known:
-			if run.Age > 2*deadAfter && now.Sub(noticed) > 2*deadAfter {
-				obsolete = append(obsolete, run.ID)
-			}
+			obsolete = append(obsolete, run.ID)
 		case run.Age > deadAfter && !now.Before(g.beats.trustAfter), g.processIsGone(run):
 			g.dead[run.ID] = now
 			g.lastCrash = now
-			clear(g.marked)
+			clear(g.seen.marked)
+			g.seen.oldest = nil
 			g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "inbox: an earlier run crashed: the messages that it may have been running are watched for another crash",
 				slog.String("run", run.ID), slog.String("worker", run.Worker), slog.Duration("last_sign_of_life", run.Age))
 		}
@@ -131,6 +136,7 @@ func (g *CrashGuard) findCrashed(ctx context.Context, runs []driver.RunRecord) (
 	maps.DeleteFunc(g.dead, func(id string, _ time.Time) bool {
 		return !slices.ContainsFunc(runs, func(run driver.RunRecord) bool { return run.ID == id })
 	})
+	g.seen.passedOver = g.seen.passedOver && len(g.dead) > 0
 	return obsolete
 }
 

@@ -5,8 +5,10 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/cadence"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/retry"
 )
@@ -41,10 +43,11 @@ type KeyPurger struct {
 	OnBacklog func(behind bool)
 }
 
-// Run purges until ctx is canceled. A failed step does not pause the consumer, whose own claims notice an outage.
+// Start starts a loop of owner that purges until ctx is canceled. A failed step does not pause the consumer, whose own
+// claims notice an outage.
 //
 //nolint:gosec // G404: the random numbers are no secrets.
-func (k KeyPurger) Run(ctx context.Context) {
+func (k KeyPurger) Start(ctx context.Context, owner *sync.WaitGroup) {
 	// Several Runs of one process need different names.
 	request := driver.PurgeRequest{Limit: k.Limit, Grace: k.Grace, Worker: k.Worker + "#" + strconv.FormatUint(uint64(rand.Uint32()), 16)}
 	failures := FailureLog{Failed: "inbox: expired keys cannot be purged", Recovered: "inbox: expired keys are purged again"}
@@ -52,12 +55,19 @@ func (k KeyPurger) Run(ctx context.Context) {
 	var round driver.PurgeRound
 	// A step first records expired keys as about to be purged (Marked), and a later step deletes them. Busy means that
 	// another process is purging, and Left that there is more to do now.
-	for delay := k.FirstDelay; retry.Sleep(ctx, delay) && k.WaitForDatabase(ctx); {
+	cadence.Repeat(ctx, owner, k.FirstDelay, func() time.Duration {
+		if !k.WaitForDatabase(ctx) {
+			return cadence.End
+		}
 		start := time.Now()
-		step, err := round.Step(ctx, k.Store, request, StatementTimeout)
+		stepCtx := ctx
+		if !round.Unfinished {
+			stepCtx = cadence.Periodic(ctx, k.Every/idleDivisor)
+		}
+		step, err := round.Step(stepCtx, k.Store, request, StatementTimeout)
 		took := time.Since(start)
 		if err != nil && ctx.Err() != nil {
-			return
+			return cadence.End
 		}
 		if k.OnStep != nil && (step.Marked+step.Deleted > 0 || err != nil) {
 			k.OnStep(step, took, err)
@@ -71,8 +81,8 @@ func (k KeyPurger) Run(ctx context.Context) {
 			k.Log.LogAttrs(ctx, slog.LevelDebug, "inbox: expired keys purged", slog.Int("keys", deleted))
 			deleted = 0
 		}
-		delay = k.delayAfter(step, took, err)
-	}
+		return k.delayAfter(step, took, err)
+	})
 }
 
 // leavesBacklog reports whether this process has yet to catch up with the expired keys. step.Left alone does not say
@@ -83,18 +93,19 @@ func (k KeyPurger) leavesBacklog(step driver.PurgeStep) bool {
 }
 
 // delayAfter returns the time until the next step. While work is left it is at least as long as the
-// last step, so that the purge uses at most half of one connection's time.
+// last step, so that the purge uses at most half of one connection's time. Otherwise it ends on a tick, at which the
+// purgers of a process share one step.
 func (k KeyPurger) delayAfter(step driver.PurgeStep, took time.Duration, err error) time.Duration {
 	switch {
 	case err != nil:
 		return retry.HalfJitter(max(k.Every, took))
 	case step.Busy:
-		return busyFactor * retry.HalfJitter(k.Every)
+		return cadence.Extend(busyFactor*retry.HalfJitter(k.Every), k.Every)
 	case step.Left:
 		return max(k.MinPause, took)
 	// Wait is the time until the next known work. It is negative if no key will expire.
-	case step.Wait < 0:
-		return retry.HalfJitter(k.Every)
+	case step.Wait < 0, step.Wait >= k.Every && took <= k.Every:
+		return cadence.Extend(retry.HalfJitter(k.Every), k.Every)
 	}
-	return retry.HalfJitter(max(k.Every/idleDivisor, took, min(step.Wait, k.Every)))
+	return cadence.Extend(retry.HalfJitter(max(k.Every/idleDivisor, took, min(step.Wait, k.Every))), k.Every/idleDivisor)
 }
