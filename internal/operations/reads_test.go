@@ -158,6 +158,7 @@ func otherCases(r rig, tenant string) []readCase {
 		}},
 		{"Actions, the first page", func(ctx context.Context) error { return errorOf(r.Actions(ctx, operations.ActionFilter{Limit: 10})) }},
 		{"Check", r.Check},
+		{"IsKeyedJob", func(ctx context.Context) error { return errorOf(r.IsKeyedJob(ctx, "billing")) }},
 		{"Now", func(ctx context.Context) error { return errorOf(r.Now(ctx)) }},
 		{"Consumers", func(ctx context.Context) error { return errorOf(r.Consumers(ctx)) }},
 		{"Expired", func(ctx context.Context) error { return errorOf(r.Expired(ctx)) }},
