@@ -76,6 +76,10 @@ func newPostgresRig(t *testing.T) *rig {
 
 func onEachDatabase(t *testing.T, test func(*rig)) {
 	t.Helper()
+	if strings.HasPrefix(t.Name(), "TestCitus") {
+		t.Run("postgres", func(t *testing.T) { test(newPostgresRig(t)) })
+		return
+	}
 	for name, open := range map[string]func(*testing.T) *rig{"sqlite": newRig, "postgres": newPostgresRig} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -122,6 +122,7 @@ func TestCitusCommands(t *testing.T) {
 		"states": TestStatesOfInstances, "forget near": TestForgetIsTruthful, "event id": TestShowFindsAWebhookByItsEventID,
 		"unfinished request": TestUnfinishedRequest, "planned keys": TestPurgeSparesPlannedKeys,
 		"repair owes": TestFailedRepairChangesNothing, "repair and erasure": TestRepairAndErasure, "repair of skips": TestDocumentedRepairOfSkippedMessages,
+		"repair of jobs": TestRepairOfAKeyedJobNeedsNoSource, "corrected jobs": TestRepairOfAKeyedJobWithWrongArguments,
 	} {
 		t.Run(name, test)
 	}
