@@ -52,9 +52,9 @@ func (d *Declaration) initial(now time.Time) driver.Schedule {
 	return driver.Schedule{Name: d.name, Versions: []driver.ScheduleVersion{d.version}, StartedAt: now, NextSlot: now}
 }
 
-// sameRule reports whether v has the expression and the zone of d.
+// sameRule reports whether v has the zone of d, and its expression in any spelling.
 func (d *Declaration) sameRule(v driver.ScheduleVersion) bool {
-	return v.Expression == d.version.Expression && v.Zone == d.version.Zone
+	return v.Zone == d.version.Zone && sameExpression(v.Expression, d.version.Expression)
 }
 
 // isKnownTo reports whether s needs no change for d: s has or had the version of d, or has already arrived at its rule.

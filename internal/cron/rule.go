@@ -4,15 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"sort"
-	"strings"
 	"time"
 
 	cronlib "github.com/netresearch/go-cron"
 )
-
-// parser accepts five fields as Vixie cron does, L for the last day of a month, and names such as @daily.
-var parser = cronlib.MustNewParser(cronlib.Minute | cronlib.Hour | cronlib.Dom | cronlib.Month | cronlib.Dow |
-	cronlib.Descriptor | cronlib.DomL | cronlib.DowOrDom | cronlib.StepWildcard)
 
 // rule computes the slots of one expression in one zone.
 //
@@ -25,19 +20,10 @@ type rule struct {
 
 // parseRule returns the rule of an expression in the zone with this name.
 func parseRule(expression, zone string) (rule, error) {
-	if strings.Contains(expression, "TZ=") {
-		return rule{}, fmt.Errorf("the expression %q must not name a zone: pass the zone as an argument", expression)
-	}
-	parsed, err := parser.Parse(expression)
+	readings, err := parseExpression(expression)
 	if err != nil {
-		return rule{}, fmt.Errorf("the expression %q must have five fields, for the minute, hour, day, month and weekday: %w", expression, err)
+		return rule{}, err
 	}
-	readings, isCalendar := parsed.(*cronlib.SpecSchedule)
-	if !isCalendar {
-		return rule{}, fmt.Errorf(`the expression %q must name times, and not an interval: write "*/5 * * * *" for every five minutes`, expression)
-	}
-	readings.Location = time.UTC
-	readings.MaxSearchYears = yearsBetweenLeapDays
 	if readings.Next(time.Now().UTC()).IsZero() {
 		return rule{}, fmt.Errorf("the expression %q matches no day", expression)
 	}
@@ -48,12 +34,8 @@ func parseRule(expression, zone string) (rule, error) {
 	return rule{readings, location}, nil
 }
 
-const (
-	// yearsBetweenLeapDays is the longest time between two leap days that have the same weekday.
-	yearsBetweenLeapDays = 40
-	// longestShift is more than any zone's offset from UTC, and more than any change of that offset.
-	longestShift = 26 * time.Hour
-)
+// longestShift is more than any zone's offset from UTC, and more than any change of that offset.
+const longestShift = 26 * time.Hour
 
 // after returns the first slot that is later than t.
 func (r rule) after(t time.Time) (next time.Time) {

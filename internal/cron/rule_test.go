@@ -45,6 +45,8 @@ func TestSlotsWhenTheClocksChange(t *testing.T) {
 		{"@daily", "America/Santiago", "2027-09-05", "01:00-03"},
 		{"30 23 * * *", "America/Santiago", "2027-04-03", "23:30-03"},
 		{"15 2 * * *", "Australia/Lord_Howe", "2027-10-03", "02:30+11"},
+		{"0 0,1 * * *", "Africa/Cairo", "2023-04-28", "01:00+03"},
+		{"0 9 * * *", "Pacific/Apia", "2011-12-31", "00:00+14 09:00+14"}, // The clocks skipped the whole day before.
 		{"0 0 L * *", "Europe/Berlin", "2040-12-31", "00:00+01"},
 		{"0 6 29 2 *", "UTC", "2104-02-29", "06:00+00"},
 		{"0 6 13 * 5", "UTC", "2027-01-13", "06:00+00"}, // Either the day or the weekday may match.
