@@ -3,8 +3,11 @@ package ackafter
 import (
 	"context"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/text/exactjson"
@@ -63,4 +66,18 @@ func encodeArgs[T any](args T) ([]byte, error) {
 		return nil, errors.New("JSON loses " + lost)
 	}
 	return body, nil
+}
+
+// respellZonedTimes encodes args like encodeArgs, but gives each time.Time outside UTC another text with the same instant and
+// offset. It reports whether there is such a time.
+func respellZonedTimes[T any](args T) (body []byte, isRespelled bool) {
+	respell := jsonv2.MarshalToFunc(func(out *jsontext.Encoder, t time.Time) error {
+		if t.Location() == time.UTC {
+			return errors.ErrUnsupported // This selects the normal encoding.
+		}
+		isRespelled = true
+		return out.WriteToken(jsontext.String(t.Format("2006-01-02T15:04:05.000000000") + "0" + t.Format("Z07:00")))
+	})
+	body, err := jsonv2.Marshal(&args, json.DefaultOptionsV1(), jsonv2.WithMarshalers(respell))
+	return body, isRespelled && err == nil
 }

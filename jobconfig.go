@@ -24,7 +24,8 @@ import (
 type JobConfig[T any] struct {
 	// Key derives the job's business key from the JSON of its arguments, as keyfunc.JSON("Customer", "Month") does. The job then
 	// runs once for that key, whoever adds it and however often. A job with the same key and other arguments is a conflict.
-	// The key keeps the arguments until it expires, so that the job can be repaired.
+	// A time.Time in the key must be in UTC, or adding the job fails. Adding a dead letter's job again does not run it, unless its
+	// arguments differ. The key keeps the arguments until it expires, so that the job can be repaired.
 	//
 	// Adding or changing a Key is a key change; see inbox.Config.PreviousKey. The key function of a job without a Key is
 	// outbox.KeyFunc(). Default: nil, so each call of Add, After or At is a job of its own.
@@ -118,7 +119,11 @@ func (c *JobConfig[T]) newJob(name string, args T) (job relaylink.Job, err error
 	}
 	if c.Key != nil {
 		if job.Key, err = keyfunc.Derive(c.Key, &broker.Message{Body: job.Body}); err != nil {
-			return job, fmt.Errorf("%w: its arguments have no key: %w", outbox.ErrInvalid, err)
+			return job, fmt.Errorf("%w: its arguments have no key in their JSON: %w", outbox.ErrInvalid, err)
+		}
+		if c.hasZoneInKey(args, job) {
+			return job, fmt.Errorf("%w: its key has a time.Time that is not in UTC, so the same instant in another zone would run again: "+
+				"call its method UTC, or format a date as a string", outbox.ErrInvalid)
 		}
 	}
 	if c.Tenant != nil {
@@ -128,4 +133,15 @@ func (c *JobConfig[T]) newJob(name string, args T) (job relaylink.Job, err error
 		job.Lane = c.Lane(args)
 	}
 	return job, nil
+}
+
+// hasZoneInKey reports whether the key of job has the text of a time.Time outside UTC. It goes by the time's location and not by
+// its offset, so that the result is the same on each machine and in each season.
+func (c *JobConfig[T]) hasZoneInKey(args T, job relaylink.Job) bool {
+	body, isRespelled := respellZonedTimes(args)
+	if !isRespelled {
+		return false
+	}
+	key, err := keyfunc.Derive(c.Key, &broker.Message{Body: body})
+	return err == nil && key != job.Key
 }

@@ -3,6 +3,7 @@ package ackafter_test
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/operations"
@@ -74,6 +76,60 @@ func TestAKeyedJobRunsOnceForItsKey(t *testing.T) {
 			r.Error("the job with other arguments is not the only dead letter")
 		}
 	})
+}
+
+func TestATimeInAKeyMustBeInUTC(t *testing.T) {
+	t.Parallel()
+	type reminder struct {
+		Due  *time.Time
+		Sent time.Time
+	}
+	r := newRig(t)
+	app := r.newApp()
+	keyedBy := func(name string, key keyfunc.Func) *ackafter.Job[*sql.Tx, reminder] {
+		return app.Job(name, nil, &ackafter.JobConfig[reminder]{Key: key, AddOnly: true})
+	}
+	byText := keyedBy("text", keyfunc.JSON("Due"))
+	byInstant := keyedBy("instant", keyfunc.Custom("unix", func(m *broker.Message) (string, error) {
+		var args reminder
+		err := json.Unmarshal(m.Body, &args)
+		return fmt.Sprint(args.Due.Unix()), err
+	}))
+	utc := time.Date(2027, time.January, 1, 0, 0, 0, 0, time.UTC)
+	r.commit(func(tx *sql.Tx) error {
+		for _, zoned := range []time.Time{utc.In(time.FixedZone("", 3600)), utc.In(time.FixedZone("GMT", 0)), utc.Local()} {
+			r.wantInvalid(byText.Add(r.Context(), tx, reminder{Due: &zoned}), "not in UTC")
+			r.wantInvalid(byText.After(r.Context(), tx, "", "id", time.Hour, reminder{Due: &zoned}), "not in UTC")
+			must(0, errors.Join(byText.Add(r.Context(), tx, reminder{&utc, zoned}), byInstant.Add(r.Context(), tx, reminder{Due: &zoned})))
+		}
+		return nil
+	})
+}
+
+func TestADeadJobThatIsAddedAgainRunsOnlyWithOtherArguments(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	app := r.newApp()
+	var isFixed atomic.Bool
+	job := app.Job("charge", func(ctx context.Context, tx *sql.Tx, m *inbox.Message, c charge) error {
+		if !isFixed.Load() {
+			return inbox.Permanent(errors.New("no way"))
+		}
+		return noteCharge(ctx, tx, m, c)
+	}, byID())
+	r.start(app)
+	r.addCharges(job, charge{ID: "1"})
+	r.awaitJobs()
+	isFixed.Store(true)
+	r.addCharges(job, charge{ID: "1"}, charge{ID: "2"})
+	r.awaitJobs()
+	r.wantBookings("/2")
+	if r.count("inbox_parked where duplicates = 1") != 1 {
+		t.Errorf("the dead letter has not counted the duplicate:\n%s", r.logged())
+	}
+	r.addCharges(job, charge{ID: "1", Text: "corrected"})
+	r.awaitJobs()
+	r.wantBookings("/1corrected /2")
 }
 
 func TestAddTakesManyJobs(t *testing.T) {
