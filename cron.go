@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cron"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/health"
 	"github.com/ackafter/ackafter/internal/registration"
 	"github.com/ackafter/ackafter/internal/relaylink"
@@ -28,8 +29,9 @@ type CronConfig struct {
 	// It can stay in the program afterwards. A new schedule has no slot before From. Default: zero.
 	From time.Time
 
-	// LatestOnly runs only the latest of the slots that were missed in a stop or a pause. A slot whose job has not started is
-	// dropped when the next slot is due. Default: false, so all missed slots run.
+	// LatestOnly runs only the latest of the slots that were missed in a stop or a pause, or that have waited for a slow or failing
+	// slot. A slot that has not started is dropped or skipped when the next slot is due. So is a dead letter that is retried
+	// after that, but a repair runs any slot. Default: false, so all missed slots run.
 	LatestOnly bool
 
 	// Inbox configures the consumer that runs the slots, such as its Retry, and the Retention for which a slot can be repaired.
@@ -45,13 +47,14 @@ type CronConfig struct {
 // that are missed later all run. The schedule is stored, and ends only with "ackafter consumer retire".
 //
 // expression has five fields, for the minute, hour, day, month and weekday, or is one of @hourly, @daily, @weekly, @monthly and
-// @yearly. The day may be L, for the last of the month. If both the day and the weekday are restricted, either may match.
-// zone is time.UTC or comes from time.LoadLocation, and the handler gets the slot in that zone. See CronConfig.From for a change
-// of either. A process whose expression is an earlier one of the schedule starts, and follows the stored change.
+// @yearly. The day may be L, for the last of the month. If neither the day nor the weekday begins with a *, either may match.
+// Otherwise both must. zone is time.UTC or comes from time.LoadLocation, and the handler gets the slot in that zone. See
+// CronConfig.From for a change of either. A process whose expression is an earlier one of the schedule starts, and follows the
+// stored change.
 //
 // When the clocks change, an expression for every hour follows them, so an hourly schedule runs 23 or 25 times that day. Any
 // other expression runs once for each of its times: at the change if the clocks skip that time, or at its first occurrence
-// if they repeat it.
+// if they repeat it. Times that the clocks skip together share one slot.
 func (a *App[Tx]) Cron(name, expression string, zone *time.Location, handler func(ctx context.Context, tx Tx, slot time.Time) error, cfg *CronConfig) {
 	c := copyOf(cfg)
 	declared, err := cron.Declare(name, expression, zone, cron.Options{From: c.From, LatestOnly: c.LatestOnly})
@@ -70,14 +73,31 @@ func (a *App[Tx]) Cron(name, expression string, zone *time.Location, handler fun
 		if err != nil {
 			return nil, err
 		}
+		if c.LatestOnly {
+			return inbox.New(a.store, name, job.consumerKey(), withSlot(a.ifLatest(handler)), in)
+		}
 		return inbox.New(a.store, name, job.consumerKey(), withSlot(handler), in)
 	})
+}
+
+// ifLatest skips a slot that has a successor before its first attempt. The scheduler deletes only the slots that are still in the
+// outbox, and not those that the consumer has parked or holds in memory. A slot that has failed keeps its retries, so that a
+// handler which always fails still makes dead letters.
+func (a *App[Tx]) ifLatest(handler func(context.Context, Tx, time.Time) error) func(context.Context, Tx, time.Time) error {
+	return func(ctx context.Context, tx Tx, slot time.Time) error {
+		if m, isSlot := ctx.Value(slotMessage{}).(*inbox.Message); isSlot && m.Attempt == 1 {
+			if _, isRepair := m.Headers.Get(handling.HeaderRepaired); !isRepair && a.scheduler.HasSlotAfter(m.Consumer, slot) {
+				return inbox.Skip("a later slot is due")
+			}
+		}
+		return handler(ctx, tx, slot)
+	}
 }
 
 // slotJob is the job of every schedule. All slots share one lane.
 var slotJob = JobConfig[cron.Slot]{Key: cron.Key, Lane: func(cron.Slot) string { return "slots" }}
 
-// slotMessage is the context key of a slot's message, which CronTakeBack needs.
+// slotMessage is the context key of a slot's message, which ifLatest and CronTakeBack need.
 type slotMessage struct{}
 
 // withSlot decodes a job's slot for handler.

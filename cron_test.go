@@ -6,11 +6,14 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/apptest"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/operations"
@@ -115,6 +118,42 @@ func TestLatestOnlySkipsTheSlotsOfAStopAndAPause(t *testing.T) {
 	})
 }
 
+func TestLatestOnlySkipsTheSlotsBehindAFailingOne(t *testing.T) {
+	t.Parallel()
+	db, store := apptest.SQLite(t, `create table runs (hour integer)`)
+	var first time.Time
+	var isDown atomic.Bool
+	refresh := func(ctx context.Context, tx *sql.Tx, slot time.Time) error {
+		if isDown.Load() {
+			return inbox.RetryAfter(errors.New("down"), 3*time.Hour+time.Minute)
+		}
+		_, err := tx.ExecContext(ctx, `insert into runs values ($1)`, int(slot.Sub(first).Hours()))
+		return err
+	}
+	var takenBack atomic.Int32
+	takeBack := func(context.Context, *sql.Tx, time.Time) error {
+		takenBack.Add(1)
+		return nil
+	}
+	first = time.Now().Add(2 * time.Hour).Truncate(time.Hour)
+	h := apptest.New(t, store, func(app *ackafter.App[*sql.Tx], _ *http.ServeMux) error {
+		app.Cron("refresh", "@hourly", time.UTC, ackafter.CronTakeBack("stale", takeBack, refresh), &ackafter.CronConfig{From: first, LatestOnly: true})
+		return nil
+	})
+	isDown.Store(true)
+	h.Advance(first.Sub(h.Now()) + time.Second)
+	isDown.Store(false)
+	h.Advance(3*time.Hour + 50*time.Minute)
+	const runs = `select group_concat(hour, ' ' order by rowid) from runs`
+	wantRow(t, db, runs, "0 3")
+
+	h.Repair("refresh", apptest.Repair{TakeBack: "stale", Keys: []string{first.UTC().Format(time.RFC3339), first.Add(time.Hour).UTC().Format(time.RFC3339)}})
+	wantRow(t, db, runs, "0 3 0 1")
+	if n := takenBack.Load(); n != 1 {
+		t.Errorf("%d take-backs, but only one of the repaired slots had run", n)
+	}
+}
+
 func TestAChangedScheduleNeedsATime(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(r *rig) {
@@ -181,7 +220,7 @@ func TestRunReportsTheMistakesOfSchedules(t *testing.T) {
 	r := newRig(t)
 	handle := new(slotLog).handle
 	for expression, cause := range map[string]string{
-		"": "five fields", "0 0 6 * * *": "five fields", "61 * * * *": "five fields", "0 6 30 2 *": "matches no day", "@every 1h": "not an interval",
+		"": "five fields", "0 0 6 * * *": "five fields", "61 * * * *": "invalid minute", "0 6 30 2 *": "matches no day", "@every 1h": "not an interval",
 		"CRON_TZ=UTC 0 6 * * *": "must not name a zone", "@reboot": "five fields",
 	} {
 		app := r.newApp()

@@ -41,11 +41,12 @@ type Scheduler struct {
 	mu       sync.Mutex
 	declared []*Declaration
 	dueAt    map[string]time.Time // the next slot of each stored schedule, by the process's clock
+	lastSlot map[string]time.Time // the latest slot of each stored schedule that is known to have got a job
 }
 
 // NewScheduler returns a Scheduler without schedules.
 func NewScheduler(cfg Config) *Scheduler {
-	return &Scheduler{cfg: cfg, started: make(chan struct{}, 1)}
+	return &Scheduler{cfg: cfg, started: make(chan struct{}, 1), lastSlot: map[string]time.Time{}}
 }
 
 // Start stores a schedule or its change, adds the jobs of the slots that it has missed, and hands it to Run. The error is a
@@ -137,7 +138,7 @@ func (s *Scheduler) MakeSlots(ctx context.Context) (untilNext time.Duration, err
 	return untilNext, errors.Join(failures...)
 }
 
-// list reads all schedules and the time, and updates the result of Overdue.
+// list reads all schedules and the time, and updates the results of Overdue and HasSlotAfter.
 func (s *Scheduler) list(ctx context.Context) ([]driver.Schedule, time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -155,6 +156,9 @@ func (s *Scheduler) list(ctx context.Context) ([]driver.Schedule, time.Time, err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dueAt = dueAt
+	for _, stored := range all {
+		s.lastSlot[stored.Name] = stored.LastSlot
+	}
 	return all, now, nil
 }
 
@@ -172,6 +176,11 @@ func (s *Scheduler) advance(ctx context.Context, d *Declaration, now time.Time, 
 			return jobs, err
 		})
 		cancel()
+		if err == nil {
+			s.mu.Lock()
+			s.lastSlot[d.name] = last.LastSlot
+			s.mu.Unlock()
+		}
 		if len(jobs.Rows) > 0 {
 			s.cfg.Added()
 		}
@@ -187,6 +196,13 @@ func (s *Scheduler) dueJobs(d *Declaration, stored *driver.Schedule, now time.Ti
 		rows[i], err = s.cfg.Job(d.name, Slot{At: due[i].UTC(), Zone: due[i].Location().String()})
 	}
 	return rows, err
+}
+
+// HasSlotAfter reports whether a later slot of the named schedule has got a job. It uses the last read of the database.
+func (s *Scheduler) HasSlotAfter(name string, slot time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lastSlot[name].After(slot)
 }
 
 // Overdue returns for each stored schedule how long its next slot has been due without getting a job, or zero. It includes
