@@ -157,6 +157,9 @@ func (d *Declaration) advance(s *driver.Schedule, now time.Time) (due []time.Tim
 	if err != nil {
 		return nil, err
 	}
+	if d.latestOnly {
+		since = slots.nearLast(since, now)
+	}
 	for s.NextSlot = slots.after(since); !s.NextSlot.After(now) && len(due) < maxSlots; s.NextSlot = slots.after(s.LastSlot) {
 		if s.NextSlot.IsZero() {
 			return nil, errors.New("the expression has no further slot")

@@ -123,3 +123,15 @@ func TestTheProposedTimeBeginsAPeriodOfTheSchedule(t *testing.T) {
 		h.wantRejection(h.start(january(11, 6), c[1], Options{}), c[2])
 	}
 }
+
+// The schedule's row is locked meanwhile, so the time must not grow with the number of missed slots.
+func TestLatestOnlyFindsTheLastSlotOfALongStop(t *testing.T) {
+	t.Parallel()
+	for expression, want := range map[string]string{"* * * * *": "20/12", "* 3 2 * *": "2/03", "0 6 29 2 *": "29/06"} {
+		h := newHistory(t, expression)
+		if err := h.start(january(20, 12).AddDate(100, 0, 0), expression, Options{LatestOnly: true}); err != nil {
+			t.Fatal(err)
+		}
+		h.want(want)
+	}
+}

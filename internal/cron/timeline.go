@@ -51,6 +51,17 @@ func (t timeline) after(since time.Time) time.Time {
 	return time.Time{}
 }
 
+// nearLast returns since, or a later time that still precedes the last slot up to now. It searches back from now, so that a
+// caller who wants only that slot need not pass all the others.
+func (t timeline) nearLast(since, now time.Time) time.Time {
+	for start := now.Add(-time.Minute); start.After(since); start = start.Add(start.Sub(now)) {
+		if !t.after(start).After(now) {
+			return start
+		}
+	}
+	return since
+}
+
 // Current returns the version of a schedule that makes its next slot, and the version that will replace it, if there is one.
 func Current(s *driver.Schedule) (current driver.ScheduleVersion, next *driver.ScheduleVersion) {
 	for _, v := range slices.Backward(s.Versions) {
