@@ -40,6 +40,9 @@ logical replication, and prints the SQL that advances it. If the role may not re
 the command draws one id in a transaction that it rolls back. Without the privilege to insert
 either, it cannot test that sequence.
 
+It warns of a schedule that no running process has ("schedule_overdue"), if the role may read
+the schedules.
+
 On PostgreSQL it also warns of row-level security on any of the tables, and of a transaction,
 standby or replication slot that holds back vacuum ("vacuum_held").
 

@@ -28,7 +28,8 @@ CAUSE is the consumer and key of the message or request that added it. --json ha
 error and the message_id that receivers see.
 
 --scheduled lists instead the messages that wait for their time, which NEXT shows. They have
-ids of their own, so "outbox discard" needs --scheduled for them too.`
+ids of their own, so "outbox discard" needs --scheduled for them too. For the timers of jobs,
+use "ackafter timer".`
 
 const outboxChangeHelp = `
 
@@ -173,6 +174,9 @@ func (p *program) outboxChangeCommand(action operations.Action, command *cobra.C
 			n, err := change(p.actingUnless(r.DryRun, db, ""), ctx, r)
 			if err == nil {
 				err = p.show(&changedView{Action: pastTense[action], DryRun: r.DryRun, Count: n})
+			}
+			if isLate := r.Filter.Scheduled && n < len(r.Filter.IDs) && r.Limit == 0; err == nil && isLate {
+				_, _ = fmt.Fprintln(p.Stderr, "The other messages were already due, and are sent or run, unless they were canceled or never existed.")
 			}
 			if err == nil && n == 0 {
 				return cli.NotFound("nothing to " + string(action))

@@ -46,6 +46,8 @@ type parkedEntry struct {
 	MessageTime *time.Time `json:"message_time"`
 	EventTime   *time.Time `json:"event_time"`
 	Fingerprint string     `json:"fingerprint"`
+	// Overtaken marks a dead letter after which a later message of its lane has run.
+	Overtaken bool `json:"overtaken,omitempty"`
 }
 
 // parkedMessage is a row of the parked table as JSON, with the size of its message and optionally the content.
@@ -65,7 +67,7 @@ func newParkedEntry(r *driver.ParkedRecord) parkedEntry {
 		ParkedAt: cli.JSONTime(r.ParkedAt), UpdatedAt: cli.JSONTime(r.UpdatedAt), NextAttempt: cli.JSONTime(r.NextAttempt),
 		LeasedUntil: cli.JSONTime(r.LeasedUntil), Died: cli.JSONTime(r.Died), CopyAt: cli.JSONTime(r.CopyAt), CopiedAt: cli.JSONTime(r.CopiedAt), Worker: r.Worker, Lane: r.Lane,
 		Source: m.Source, MessageID: m.ID, MessageTime: cli.JSONTime(m.Time), EventTime: cli.JSONTime(r.EventTime),
-		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(m.Position),
+		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(m.Position), Overtaken: isOvertaken(r),
 	}
 }
 
@@ -90,6 +92,16 @@ func messageOf(r *driver.ParkedRecord) *broker.Message {
 	return r.Message
 }
 
+func isOvertaken(r *driver.ParkedRecord) bool { return r.State == driver.ParkedDead && r.Overtaken }
+
+// parkedState returns the state of a row for people.
+func parkedState(r *driver.ParkedRecord) string {
+	if isOvertaken(r) {
+		return string(r.State) + ", overtaken"
+	}
+	return string(r.State)
+}
+
 // errorLimit and keyLimit are the maximum numbers of characters that a table shows of an error and of a key.
 const errorLimit, keyLimit = 60, 40
 
@@ -100,7 +112,7 @@ func writeParkedTable(w io.Writer, rows []driver.ParkedRecord, now time.Time) {
 		{"CONSUMER", always, func(r *driver.ParkedRecord) string { return r.Consumer }},
 		{"TENANT", ifFilled, func(r *driver.ParkedRecord) string { return r.Tenant }},
 		{"KEY", always, func(r *driver.ParkedRecord) string { return display.Shortened(r.MessageKey, keyLimit) }},
-		{"STATE", always, func(r *driver.ParkedRecord) string { return string(r.State) }},
+		{"STATE", always, parkedState},
 		{"REASON", always, func(r *driver.ParkedRecord) string { return string(r.Reason) }},
 		{"ATTEMPTS", always, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Attempts) }},
 		{"DUPLICATES", always, func(r *driver.ParkedRecord) string { return strconv.Itoa(r.Duplicates) }},
@@ -181,7 +193,10 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	t.field("consumer", r.Consumer)
 	t.field("tenant", r.Tenant)
 	t.field("key", r.MessageKey)
-	t.field("state", string(r.State))
+	t.field("state", parkedState(r))
+	if isOvertaken(r) {
+		t.field("to decide", display.Overtaken)
+	}
 	t.field("reason", string(r.Reason))
 	// A discard replaces the error with the operator's note.
 	var stack string

@@ -15,6 +15,7 @@ import (
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/intake"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
 
@@ -46,8 +47,8 @@ The pause outlasts restarts. It ends after --for, or when you resume. "ackafter 
 it, and names the processes that have not confirmed it. The command writes a JSON audit line to
 standard error.
 
-A second pause replaces the end and the note. If it would end earlier, or if another user has
-paused without an end, the command says who has paused, changes nothing, and exits with 1.`
+A second pause can extend the first, and adds its note. The same user can repeat a pause that has
+no end with the same note. Otherwise the command says who has paused, changes nothing, and exits with 1.`
 
 const resumeHelp = ` Work continues within 5 s. If there is no
 such pause, the command says so and succeeds. It writes a JSON audit line to standard error.`
@@ -169,6 +170,7 @@ type pauseLine struct {
 // reportPause writes the audit line and shows the result of a command on a consumer or a destination, such as a pause. It
 // writes the line after a failure too, because a COMMIT that got no response may have succeeded.
 func (p *program) reportPause(line pauseLine, now time.Time, v view, err error) error {
+	err = operations.Refusal(err)
 	if errors.Is(err, inbox.ErrNotFound) {
 		return cli.NotFound(err.Error())
 	}

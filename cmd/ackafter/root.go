@@ -44,17 +44,17 @@ A duration is written like 30s, 90m, 1h30m or 7d. A time is an age (90m, "2 days
 a date, or a date and a time: as the commands print it, in RFC 3339, or like "2026-01-31 08:00".
 Without an offset it is UTC. Give any other zone as an offset: "2026-01-31 08:00+01:00".
 
-A command for one key does not get slower as the tables grow. With very many tenants, or on
+Looking up a key does not get slower as the tables grow. With very many tenants, or on
 Citus, pass --tenant and --consumer to avoid a scan. "stats", "pipeline list", "consumer rename"
-and "horizon reset" can read whole tables, and "forget" and "outbox" read the whole outbox, so
-they may need a longer --timeout. Commands that work in batches cover the rows that existed at
-their start, and so finish while new rows arrive.
+and "horizon reset" can read whole tables, "forget" and "outbox" read the whole outbox, and
+"show" reads all jobs and parked messages, so they may need a longer --timeout. Commands that work
+in batches cover the rows that existed at their start, and so finish while new rows arrive.
 
 Exit codes:
   0  success
   1  failure: the database is unreachable, the tables are missing or have the wrong version, ...
   2  invalid command line
-  3  not found: no such key, consumer or parked message, nothing to retry or to discard`
+  3  not found: no such key, consumer, timer or parked message, nothing to retry or to discard`
 
 const rootExample = `  export ` + environmentURL + `=postgres://app@db.internal/shop
   ackafter migrate up
@@ -84,7 +84,7 @@ func (p *program) rootCommand() *cobra.Command {
 	durationFlag(flags, &p.actionRetention, "action-retention", operations.DefaultActionRetention, "how long the record of a change is kept; must be positive")
 	root.Flags().Bool("version", false, `print the version, like "ackafter version"`)
 	root.AddCommand(p.migrateCommand(), p.checkCommand(), p.showCommand(), p.deadCommand(), p.purgeCommand(), p.statsCommand(), p.forgetCommand(), p.versionCommand())
-	root.AddCommand(p.replayCommand(), p.repairCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.consumerCommand(), p.uiCommand(), p.actionsCommand())
+	root.AddCommand(p.replayCommand(), p.repairCommand(), p.pipelineCommand(), p.horizonCommand(), p.outboxCommand(), p.timerCommand(), p.consumerCommand(), p.uiCommand(), p.actionsCommand())
 	root.AddCommand(p.pauseCommands()...)
 	p.completeConsumers(root)
 	p.addNoteFlags(root)

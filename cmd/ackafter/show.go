@@ -45,7 +45,11 @@ tenant, consumer and key. In STATE, "parked" counts messages that will get anoth
 WHEN is when the key was claimed, or else when its newest message was parked. A search is
 faster with --tenant if there are many tenants.
 
-The exit code is 3 if no key is exactly KEY, or with --prefix if no key begins with it.`
+Jobs and timers are listed too, if KEY is or begins their key, their timer's id, or the key of
+the message or request that added them (CAUSE). WHEN is the due time, the last failure or the run.
+That search ends after half of --timeout, and then says that jobs may be missing.
+
+The exit code is 3 if no key or timer's id is exactly KEY, or with --prefix if none begins with it.`
 
 func (p *program) showCommand() *cobra.Command {
 	var (
@@ -104,10 +108,13 @@ func (p *program) showKey(ctx context.Context, db *database, f operations.KeyFil
 		}
 	}
 	v := &keyView{key: f.MessageKey, records: history.Records, parked: history.Parked, actions: history.Actions, running: history.Running, similar: history.Similar, now: now, full: full}
+	if v.jobs, err = db.admin.FindJobs(ctx, operations.JobSearch{Text: f.MessageKey, Tenant: f.Tenant, Consumer: f.Consumer}); err != nil {
+		return err
+	}
 	switch {
-	case v.known():
+	case v.known() || v.namesJob():
 		return p.show(v)
-	case len(v.similar.Keys) == 0:
+	case len(v.similar.Keys)+len(v.jobs.Jobs) == 0 && !v.jobs.TimedOut:
 		return p.showNothing(ctx, db, f, v, "no record of the key "+searched(f)+": it was never handled, or it expired and was purged")
 	}
 	if err := p.show(v); err != nil {
@@ -200,7 +207,10 @@ func (p *program) showPrefix(ctx context.Context, db *database, f operations.Key
 		return err
 	}
 	v := &prefixView{prefix: f.MessageKey, found: found, now: now}
-	if len(found.Keys) > 0 {
+	if v.jobs, err = db.admin.FindJobs(ctx, operations.JobSearch{Text: f.MessageKey, Prefix: true, Tenant: f.Tenant, Consumer: f.Consumer, Limit: limit}); err != nil {
+		return err
+	}
+	if len(found.Keys)+len(v.jobs.Jobs) > 0 || v.jobs.TimedOut {
 		return p.show(v)
 	}
 	return p.showNothing(ctx, db, f, v, "no key begins with "+searched(f))
@@ -211,6 +221,7 @@ func (p *program) showPrefix(ctx context.Context, db *database, f operations.Key
 type prefixView struct {
 	prefix string
 	found  operations.SearchResult
+	jobs   operations.FoundJobs
 	now    time.Time
 }
 
@@ -219,14 +230,18 @@ func (v *prefixView) data() any {
 		Prefix  string     `json:"prefix"`
 		Matches []keyMatch `json:"matches"`
 		More    bool       `json:"more_matches"`
-	}{v.prefix, newKeyMatches(v.found), hasMore(v.found)}
+		foundJobs
+	}{v.prefix, newKeyMatches(v.found), hasMore(v.found), newFoundJobs(&v.jobs)}
 }
 
 func (v *prefixView) text(w io.Writer) {
-	writeMatches(w, v.found, v.now)
+	if len(v.found.Keys) > 0 {
+		writeMatches(w, v.found, v.now)
+	}
 	if hasMore(v.found) {
 		_, _ = fmt.Fprintln(w, "There are more: pass a longer prefix, --consumer, --tenant or a higher --limit.")
 	}
+	writeFoundJobs(w, &v.jobs, v.now, len(v.found.Keys) == 0)
 }
 
 // keyMatch is an operations.FoundKey as JSON.
@@ -241,6 +256,7 @@ type keyMatch struct {
 	Pending   int `json:"pending"`
 	Dead      int `json:"dead"`
 	Discarded int `json:"discarded"`
+	Overtaken int `json:"overtaken,omitempty"`
 }
 
 func newKeyMatches(found operations.SearchResult) []keyMatch {
@@ -248,7 +264,7 @@ func newKeyMatches(found operations.SearchResult) []keyMatch {
 	for i, k := range found.Keys {
 		matches[i] = keyMatch{
 			Consumer: k.Consumer, Tenant: k.Tenant, MessageKey: k.MessageKey, Status: k.Status, At: cli.JSONTime(k.At),
-			Pending: k.Pending, Dead: k.Dead, Discarded: k.Discarded,
+			Pending: k.Pending, Dead: k.Dead, Discarded: k.Discarded, Overtaken: k.Overtaken,
 		}
 	}
 	return matches
@@ -292,6 +308,7 @@ func matchState(k *operations.FoundKey) string {
 		}
 	}
 	count(k.Dead, "dead")
+	count(k.Overtaken, "of them overtaken")
 	count(k.Pending, "parked")
 	count(k.Discarded, "discarded")
 	return strings.Join(parts, ", ")

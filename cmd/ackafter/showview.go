@@ -12,6 +12,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
+	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
@@ -29,13 +30,22 @@ type keyView struct {
 	actions []operations.PastAction
 	running []operations.RunningKey
 	similar operations.SearchResult
-	now     time.Time
+	// jobs has the jobs and timers that the key finds.
+	jobs operations.FoundJobs
+	now  time.Time
 	// full is the value of --full.
 	full bool
 }
 
 // known reports whether the inbox has anything about the key itself.
 func (v *keyView) known() bool { return len(v.records)+len(v.parked)+len(v.actions)+len(v.running) > 0 }
+
+// namesJob reports whether the key is the whole key, timer's id or cause of a job.
+func (v *keyView) namesJob() bool {
+	return slices.ContainsFunc(v.jobs.Jobs, func(j driver.JobRecord) bool {
+		return slices.Contains([]string{j.MessageKey, j.TimerID, j.Cause.MessageKey}, column.Stored(v.key))
+	})
+}
 
 func (v *keyView) data() any {
 	data := struct {
@@ -46,7 +56,8 @@ func (v *keyView) data() any {
 		More    bool          `json:"more_matches,omitempty"`
 		Actions []pastAction  `json:"actions,omitempty"`
 		Running []runningKey  `json:"running,omitempty"`
-	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar), v.pastActions(), nil}
+		foundJobs
+	}{v.key, []record{}, []parkedEntry{}, newKeyMatches(v.similar), hasMore(v.similar), v.pastActions(), nil, newFoundJobs(&v.jobs)}
 	for _, r := range v.running {
 		data.Running = append(data.Running, runningKey{r.Consumer, r.Tenant, r.MessageKey, cli.JSONTime(r.Since)})
 	}
@@ -73,6 +84,7 @@ func (v *keyView) text(w io.Writer) {
 	if hasMore(v.similar) {
 		_, _ = fmt.Fprintln(w, "There are more: ackafter show --prefix lists up to --limit keys.")
 	}
+	writeFoundJobs(w, &v.jobs, v.now, !v.known() && len(v.similar.Keys) == 0)
 }
 
 // history writes what is known about the key itself.

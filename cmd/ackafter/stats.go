@@ -20,7 +20,8 @@ const statsHelp = `Show the size and activity of the inbox, by consumer: keys, e
 purged yet, messages handled in the last minute and hour, parked, waiting and dead
 messages, conflicts, the age of the oldest, and running instances. --partitions adds
 each source partition's horizon: how far its keys have been purged. Without --consumer,
-it also shows the outbox's backlog by destination.
+it also shows the outbox's backlog and the number of timers by destination.
+Each schedule is listed with its expression, its last and next slot, and a pending change.
 Paused consumers and destinations are listed with the reason and the start of each pause.
 
 These are counted only if there are any:
@@ -93,6 +94,8 @@ type stats struct {
 	Destinations  []destinationState  `json:"destinations"`
 	UndonePartial bool                `json:"undone_partial,omitempty"`
 	Repairs       []operations.Repair `json:"repairs,omitempty"`
+	Scheduled     []scheduledStats    `json:"scheduled,omitempty"`
+	Schedules     []scheduleEntry     `json:"schedules,omitempty"`
 }
 
 type outboxStats struct {

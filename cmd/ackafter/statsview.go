@@ -46,6 +46,12 @@ func (s *statsView) data() any {
 	for _, b := range s.Outbox {
 		data.Outbox = append(data.Outbox, outboxStats{b.Destination, b.Messages, b.Refused, cli.JSONTime(b.Oldest)})
 	}
+	for _, b := range s.Scheduled {
+		data.Scheduled = append(data.Scheduled, scheduledStats{b.Destination, b.Messages})
+	}
+	for i := range s.Schedules {
+		data.Schedules = append(data.Schedules, newScheduleEntry(&s.Schedules[i]))
+	}
 	data.Pauses = []pauseEntry{}
 	for i := range s.Pauses {
 		data.Pauses = append(data.Pauses, newPauseEntry(&s.Pauses[i]))
@@ -94,6 +100,7 @@ func (s *statsView) text(w io.Writer) {
 		t.row(c.Name, display.Grouped(c.Retry), display.Grouped(c.Waiting), display.Grouped(c.Dead), display.Grouped(c.Conflicts), display.Grouped(c.OutsideWindow), display.Grouped(c.Duplicates), since(c.OldestParked, s.now))
 	}
 	t.flush()
+	s.writeSchedules(w)
 	s.writeUnfinished(w)
 	s.writeRepairs(w)
 	s.writeHorizons(w)
@@ -147,9 +154,10 @@ func (s *statsView) writeHorizons(w io.Writer) {
 	t.flush()
 }
 
-// writeOutbox writes the backlog of each outbox destination, and then the relays that publish them.
+// writeOutbox writes the backlog of each outbox destination, its scheduled messages, and then the relays that publish them.
 func (s *statsView) writeOutbox(w io.Writer) {
 	defer s.writeRelays(w)
+	defer s.writeScheduled(w)
 	if len(s.Outbox) == 0 {
 		return
 	}

@@ -203,6 +203,17 @@ groups:
           summary: Messages for {{ $labels.messaging_destination_name }} are not published.
           runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#outbox-messages
 
+      # Each process with a schedule reports all schedules of its database, so also one that no process has any more.
+      - alert: AckafterScheduleOverdue
+        expr: |
+          max by (job, ackafter_consumer) (last_over_time(ackafter_schedule_overdue_seconds[3m])) > 60
+        for: 4m
+        labels:
+          severity: warning
+        annotations:
+          summary: Schedule {{ $labels.ackafter_consumer }} is overdue.
+          runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-schedule-is-overdue
+
       - alert: AckafterPurgeBehind
         expr: |
           max by (job) (last_over_time(ackafter_inbox_purge_behind_seconds[3m])) > 0

@@ -451,3 +451,23 @@ tests:
       - expr: *firing
         eval_time: 16m
         exp_samples: []
+
+  - name: a schedule that no process has, beside one that is briefly late
+    interval: 1m
+    input_series:
+      - series: ackafter_schedule_overdue_seconds{job="shop",instance="a",ackafter_consumer="invoices"}
+        values: 0x4 30+60x7 0x4
+      - series: ackafter_schedule_overdue_seconds{job="shop",instance="a",ackafter_consumer="refresh"}
+        values: 0x4 30 90 0x10
+    alert_rule_test:
+      - alertname: AckafterScheduleOverdue
+        eval_time: 8m
+      - alertname: AckafterScheduleOverdue
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: shop, ackafter_consumer: invoices, severity: warning}
+            exp_annotations:
+              summary: Schedule invoices is overdue.
+              runbook_url: https://github.com/ackafter/ackafter/blob/main/docs/operations.md#a-schedule-is-overdue
+      - alertname: AckafterScheduleOverdue
+        eval_time: 14m

@@ -26,8 +26,8 @@ var ErrAlreadyPaused = operations.ErrAlreadyPaused
 // The pause ends after length. If length is zero, the pause lasts until Resume. A negative length is an error. note
 // says who pauses and why, in at most 500 characters, and may be empty.
 //
-// A second call replaces the end and the note. The error wraps ErrAlreadyPaused if it would shorten the pause, or if
-// another user has paused the consumer without an end.
+// A second call can extend the pause, and then adds its note to the first. A pause without an end can be repeated by
+// the same user with the same note. Otherwise the error wraps ErrAlreadyPaused.
 //
 // If the consumer has never run, the error wraps inbox.ErrNotFound and names the consumers that have run.
 func (a *Admin) Pause(ctx context.Context, consumer string, length time.Duration, note string) (p inbox.Pause, err error) {

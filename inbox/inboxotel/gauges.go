@@ -28,6 +28,8 @@ type gauges struct {
 	outboxOldest, outboxOverdue                  metric.Float64ObservableGauge
 	outboxPublished                              metric.Int64ObservableCounter
 
+	scheduleOverdue metric.Float64ObservableGauge
+
 	vacuumHeld       metric.Float64ObservableGauge
 	restrictedTables metric.Int64ObservableGauge
 
@@ -89,5 +91,6 @@ func (s *gauges) create(m metric.Meter) error {
 	s.outboxFailing = number("ackafter.outbox.failing", "{destination}", "1 while this process cannot publish to the destination, else 0.")
 	s.outboxPaused = number("ackafter.outbox.paused", "{destination}", "1 while an operator has paused the destination, else 0.")
 	s.outboxPublished = counter("ackafter.outbox.published", "{message}", "Messages that this process has published.")
+	s.scheduleOverdue = age("ackafter.schedule.overdue", "Time for which a schedule's next slot has been due without getting a job; 0 if it is not due.")
 	return errors.Join(errs...)
 }

@@ -42,6 +42,7 @@ func getActions(ctx context.Context, r *request) (_ response, err error) {
 var actionTitles = map[string]string{
 	"retry": "Retried", "discard": "Discarded", "correct": "Corrected and retried", "resolve": "Resolved", "forget": "Erased", "undo": "Undone",
 	"outbox retry": "Outbox message retried", "outbox discard": "Outbox message discarded",
+	"timer cancel": "Timer canceled", "timer run": "Timer run early",
 }
 
 // actionEvent describes an operator's action as an entry in a key's timeline.
@@ -49,6 +50,8 @@ func (r *request) actionEvent(x *operations.PastAction) event {
 	title, known := actionTitles[x.Action]
 	if !known {
 		title = x.Action
+	} else if x.Detail == operations.NotRetried {
+		title = "Corrected"
 	}
 	return event{
 		At: x.At, Title: title + " by " + x.User, Error: x.Error, Contents: []*content{r.content("Original body", x.Original)},

@@ -140,11 +140,11 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 	case !o.Happened && outcome != "not-happened":
 		return "", failf(http.StatusBadRequest, "Choose whether the call happened. Nothing was changed.")
 	case result != "" && !o.Happened:
-		return "", failf(http.StatusBadRequest, "Only a call that happened has a result. Nothing was changed; go back and clear it.")
+		return "", failf(http.StatusBadRequest, "Only a call that happened has a result. Nothing was changed.")
 	case result != "" && empty:
 		return "", failf(http.StatusBadRequest, "Enter a result or choose an empty one, not both. Nothing was changed.")
 	case result != "" && !json.Valid([]byte(result)):
-		return "", failf(http.StatusBadRequest, "The result must be JSON, so a text needs double quotes. Nothing was changed; go back and correct it.")
+		return "", failf(http.StatusBadRequest, "The result must be JSON, so a text needs double quotes. Nothing was changed.")
 	case result != "":
 		o.Result = json.RawMessage(result)
 	}
@@ -162,7 +162,7 @@ func postResolve(ctx context.Context, r *request) (string, error) {
 			return failf(http.StatusConflict, "The call was made again after you opened the form, so nothing was changed. Check its outcome again.")
 		}
 		if lacksResult := o.Happened && result == "" && !empty; lacksResult {
-			return failf(http.StatusBadRequest, "Enter the result of the call, or choose an empty result. Nothing was changed; go back and complete the form.")
+			return failf(http.StatusBadRequest, "Enter the result of the call, or choose an empty result. Nothing was changed.")
 		}
 		resolved, err = r.admin.As(r.user, note).ResolveRun(ctx, k, step, o)
 		return err

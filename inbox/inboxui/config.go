@@ -17,7 +17,7 @@ const DefaultTimeout = 5 * time.Second
 // Config configures a dashboard. Only User is required. New copies it.
 type Config struct {
 	// AllowActions lets users retry and discard parked and outbox messages, resolve pipeline calls, dismiss notices,
-	// pause, resume and retire. Default: the dashboard is read-only.
+	// cancel timers or run them now, pause, resume and retire. Default: the dashboard is read-only.
 	AllowActions bool
 
 	// AllowCorrections also lets users edit the body of a dead letter and retry it; see operations.Admin.Correct.

@@ -92,6 +92,9 @@ func (r *request) bulkRequest(shown time.Time) (req operations.BulkRequest, err 
 // URL. No message can join the selection after that time. So if the number is still the same when the form is posted,
 // the messages are the same too.
 func getConfirm(ctx context.Context, r *request) (response, error) {
+	if list, isEmpty := r.backToList("messages"); isEmpty {
+		return list, nil
+	}
 	// "before" is that time in Unix microseconds. A value that is no number, or is over a year old, was probably meant
 	// as a filter.
 	if before, err := positive(r.query, "before"); r.query.Has("before") && (err != nil || before < r.now.AddDate(-1, 0, 0).UnixMicro()) {
@@ -209,7 +212,9 @@ func postConfirm(ctx context.Context, r *request) (string, error) {
 	}
 	skipped := 0
 	for _, s := range result.Skipped {
-		if adviceFor(inbox.Reason(s.Reason)) == "" && s.Reason != operations.SkipOvertaken { // The confirmation page has already listed the others.
+		if s.Reason == operations.SkipOvertaken {
+			next = extend(next, "left", unlessZero(s.Count))
+		} else if adviceFor(inbox.Reason(s.Reason)) == "" { // The confirmation page has already listed the others.
 			skipped += s.Count
 		}
 	}
@@ -259,8 +264,11 @@ func (r *request) confirmedRequest() (req operations.BulkRequest, note string, e
 		return req, note, nil
 	}
 	limit, err := positive(r.form, "limit")
+	if err != nil {
+		return req, "", failf(http.StatusBadRequest, "Say how many messages, as a positive number. Nothing was changed.")
+	}
 	req.Limit = int(min(limit, math.MaxInt32))
-	return req, note, err
+	return req, note, nil
 }
 
 // optionalNote returns the form's field "note", which may be empty.

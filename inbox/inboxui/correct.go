@@ -89,7 +89,7 @@ func postCorrect(ctx context.Context, r *request) (next string, err error) {
 		case err != nil:
 			return err
 		case versionOf(p) != r.query.Get("died"):
-			return failf(http.StatusConflict, "The message was corrected or retried after you opened the form, so nothing was changed. Open it again.")
+			return failf(http.StatusConflict, "The message was corrected or retried after you opened the form, so nothing was changed. Check its timeline before you save again.")
 		case len(body) == 0 || bytes.Equal(body, p.Message.Body):
 			return failf(http.StatusBadRequest, "The body is empty or unchanged, so nothing was changed.")
 		}
@@ -98,13 +98,13 @@ func postCorrect(ctx context.Context, r *request) (next string, err error) {
 			next = withNotice(keyLink(key), "correct", 1, 0)
 			// A later message of the same lane has already run, so a retry needs its own confirmation.
 			if p.State == driver.ParkedDead && p.Overtaken {
-				next = messageLink("confirm", p.ID) + "&action=retry" // The message stays dead, and that page says why.
+				next = withNotice(messageLink("message", p.ID), "correct-overtaken", 1, 0)
 			}
 			return 1, err
 		})
 	})
 	if errors.Is(err, operations.ErrNotCorrectable) {
-		return "", &statusError{status: http.StatusConflict, Text: "The correction was refused, so nothing was changed. Go back to edit it.", Detail: err.Error()}
+		return "", refused(http.StatusConflict, err)
 	}
 	return next, err
 }

@@ -1,13 +1,14 @@
 // Package inboxui is a web dashboard for an inbox. It shows each consumer's traffic and backlog, finds
-// keys by their beginning, shows a key's history, and can retry or discard dead letters and resolve
-// pipeline calls. It presents package inboxadmin, and so works with PostgreSQL, MySQL and SQLite.
+// keys by their beginning, shows a key's history, finds jobs, and can retry or discard dead letters,
+// cancel timers and resolve pipeline calls. It presents package inboxadmin, and so works with
+// PostgreSQL, MySQL and SQLite.
 //
 // [New] returns an http.Handler. It serves only the users that Config.User names. It selects the
 // page by the URL's query and ignores the path, so it works under any prefix, with or without
 // http.StripPrefix. The pages use no JavaScript and load nothing from other servers.
 //
 // By default it changes nothing and hides message bodies, headers and results. It always shows keys,
-// tenants, message ids and error texts.
+// tenants, the ids of messages and timers, and error texts.
 //
 // # Safety
 //
@@ -45,5 +46,6 @@
 // connections. The overview reads at most 200,000 rows for each figure, and marks a larger backlog
 // with ≥. The page of dead letters reads the newest 200,000 of a state, but a confirmation reads
 // the errors of all that it selects. The page of open calls reads all pipeline steps, and may read
-// all keys. For a search, see operations.Admin.Search.
+// all keys. A search and a key's page read all jobs and parked messages, for at most half of
+// Config.Timeout. See inboxadmin.Admin.Search and inboxadmin.Admin.FindJobs.
 package inboxui

@@ -138,10 +138,7 @@ var differingFields = regexp.MustCompile(`: ((?:changed|added|missing|not named)
 
 // parkedEvent describes a parked message.
 func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
-	e := event{At: p.ChangedAt(), Error: p.Error, ParkedID: p.ID, Tone: "warn"}
-	// The tab for the message's state knows which actions apply to it.
-	tab, _ := tabOf(p.State)
-	e.Actions = tab.Links(messageLink("confirm", p.ID), p.Reason)
+	e := event{At: p.ChangedAt(), Error: p.Error, ParkedID: p.ID, Tone: "warn", Actions: parkedActions(p)}
 	switch {
 	// A discard replaces the error with the operator's note, and Died is its time.
 	case p.State == driver.ParkedDiscarded:
@@ -168,6 +165,10 @@ func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
 	default:
 		e.Title = "Parked for another attempt"
 		e.Facts = []fact{{"Next attempt", display.Moment(p.NextAttempt, now)}}
+	}
+	if p.State == driver.ParkedDead && p.Overtaken {
+		e.Title += " (overtaken)"
+		e.Facts = append(e.Facts, fact{"To decide", display.Overtaken})
 	}
 	e.Facts = append(e.Facts, fact{"First parked", display.Moment(p.ParkedAt, now)}, fact{"Failed attempts", unlessZero(p.Attempts)}, fact{"Duplicates", unlessZero(p.Duplicates)}, fact{"Instance", p.Worker},
 		fact{"From", display.Place(p.Message.Source, p.Message.Position.String())}, fact{"Message id", p.Message.ID})

@@ -22,7 +22,7 @@ import (
 // parkedFilters are the parameters that select parked messages, and allFilters those that select anything on any page.
 var (
 	parkedFilters = []string{"state", "consumer", "tenant", "key", "lane", "reason", "failure", "error", "since", "until"}
-	allFilters    = append([]string{"id", "destination", "before"}, parkedFilters...)
+	allFilters    = append([]string{"id", "destination", "before", "job", "timer"}, parkedFilters...)
 )
 
 // checkFilters rejects a filter that the view would ignore. An action might otherwise select more than its user meant.
@@ -48,7 +48,7 @@ func (r *request) checkConsumer(ctx context.Context) error {
 	}
 	err := r.admin.CheckConsumer(ctx, name)
 	if errors.Is(err, inbox.ErrNotFound) {
-		return &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: err.Error()}
+		return &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: operations.Refusal(err).Error()}
 	}
 	return err
 }

@@ -79,6 +79,7 @@ type view struct {
 var (
 	keyFilters    = []string{"consumer", "tenant", "key"}
 	outboxFilters = append([]string{"state", "destination", "id"}, keyFilters...)
+	timerFilters  = []string{"job", "tenant", "timer"}
 	oneMessage    = []string{"id"}
 	pauseFilters  = []string{"consumer", "destination"}
 )
@@ -100,6 +101,8 @@ var views = map[string]view{
 	"calls":          {"calls", []string{"consumer"}, getCalls, nil},
 	"resolve":        {"calls", keyFilters, getResolve, postResolve},
 	"dismiss":        {"calls", nil, getDismiss, postDismiss},
+	"timers":         {"timers", timerFilters, getTimers, nil},
+	"timer":          {"timers", timerFilters, getTimer, postTimer},
 	"outbox":         {"outbox", outboxFilters, getOutbox, nil},
 	"outbox-body":    {"outbox", []string{"id", "state"}, getOutboxBody, nil},
 	"outbox-confirm": {"outbox", outboxFilters, getOutboxConfirm, postOutboxConfirm},
@@ -169,8 +172,16 @@ func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
 		w.Header().Set("Allow", "GET, HEAD")
 		return failf(http.StatusMethodNotAllowed, "This page does not accept the request's method.")
 	}
-	var result response
-	err := r.withDatabase(ctx, func(ctx context.Context) (err error) {
+	result, err := r.read(ctx, v)
+	if err != nil {
+		return err
+	}
+	return result.write(w, r)
+}
+
+// read checks the tables and the parameter "consumer", and reads what a view shows.
+func (r *request) read(ctx context.Context, v view) (result response, err error) {
+	err = r.withDatabase(ctx, func(ctx context.Context) (err error) {
 		if err := r.admin.Check(ctx); err != nil {
 			return err
 		}
@@ -182,10 +193,7 @@ func (r *request) serve(ctx context.Context, w http.ResponseWriter) error {
 		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return result.write(w, r)
+	return result, err
 }
 
 // act performs a view's action, and redirects so that a reload does not repeat it.
@@ -198,11 +206,9 @@ func (r *request) act(ctx context.Context, w http.ResponseWriter, v view) error 
 	}
 	next, err := v.post(ctx, r)
 	if err != nil {
-		return err
+		return r.showFormAgain(ctx, w, v, err)
 	}
-	w.Header().Set("Location", next) // http.Redirect would resolve it against a path that may lack its prefix.
-	w.WriteHeader(http.StatusSeeOther)
-	return nil
+	return redirect(next).write(w, r)
 }
 
 // withDatabase waits until fewer than maxConnections requests use the database, and then calls fn. Config.Timeout

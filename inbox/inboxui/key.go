@@ -29,6 +29,8 @@ type keyHistory struct {
 	Behind []string
 	// OfEvent means that Found lists the keys of webhooks whose event id is Key.
 	OfEvent bool
+	// Jobs has the jobs and timers that the key finds, except those on a timeline.
+	Jobs *operations.FoundJobs
 }
 
 // timeline is the history of a key in one tenant and consumer.
@@ -46,7 +48,7 @@ func (t *timeline) OverHTTP() bool {
 }
 
 // getKey shows the history of a key: one timeline for each tenant and consumer, with the key's row, its parked
-// messages, its running handlers and the operators' actions. For an unknown key the page has the status 404.
+// messages, its running handlers, its jobs and the operators' actions. For an unknown key the page has the status 404.
 func getKey(ctx context.Context, r *request) (response, error) {
 	f := operations.KeyFilter{MessageKey: r.query.Get("key"), Consumer: r.query.Get("consumer"), Tenant: r.query.Get("tenant"), Limit: maxTimelines}
 	if f.MessageKey == "" {
@@ -70,11 +72,16 @@ func getKey(ctx context.Context, r *request) (response, error) {
 	for i := range history.Actions {
 		v.addAction(&history.Actions[i], r.actionEvent(&history.Actions[i]))
 	}
+	jobs, err := r.findJobs(ctx, f.MessageKey, false)
+	if err != nil {
+		return nil, err
+	}
+	v.addJobs(r, jobs)
 	for _, t := range v.Timelines {
 		slices.SortStableFunc(t.Events, func(a, b event) int { return a.At.Compare(b.At) })
 	}
 	p := page{template: "key", title: f.MessageKey, data: &v}
-	if len(v.Timelines) == 0 {
+	if len(v.Timelines) == 0 && len(v.Jobs.Jobs) == 0 {
 		p.status = http.StatusNotFound
 		states, err := r.admin.States(ctx)
 		v.Behind = r.consumersBehind(states)

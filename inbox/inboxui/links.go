@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // Every link consists only of a query string, so that the browser keeps the path under which the dashboard is mounted.
@@ -34,9 +35,10 @@ func extend(to string, pairs ...string) string {
 // of an action.
 func (r *request) here(pairs ...string) string {
 	query := maps.Clone(r.query)
-	for _, name := range []string{"done", "changed", "skipped", "held"} {
+	for _, name := range noticeParams {
 		query.Del(name)
 	}
+	query.Del("list") // Only backToList needs it.
 	for i := 0; i < len(pairs); i += 2 {
 		query.Del(pairs[i])
 	}
@@ -45,6 +47,11 @@ func (r *request) here(pairs ...string) string {
 
 func keyLink(k inbox.Key) string {
 	return link("key", "key", k.MessageKey, "tenant", k.Tenant)
+}
+
+// causeLink returns the URL of the key whose handler has added a job.
+func causeLink(j driver.JobRecord) string {
+	return keyLink(inbox.Key{Tenant: j.Tenant, MessageKey: j.Cause.MessageKey})
 }
 
 func messageLink(view string, id int64) string { return link(view, "id", decimal(id)) }

@@ -36,10 +36,21 @@ type destination struct {
 	Relays  workstate.Destination
 	Targets string
 	Shown   shownState
+	// Scheduled counts its scheduled messages or timers.
+	Scheduled int64
 }
 
-// destinations returns the outbox destinations that have messages, a relay or a pause. If the URL names a destination,
-// it returns only that one.
+// ScheduledCapped reports whether Scheduled is a lower bound.
+func (d destination) ScheduledCapped() bool { return d.Scheduled == operations.ReadLimit }
+
+// isJob reports whether the overview shows d in its table of jobs.
+func (d destination) isJob() bool {
+	_, isJob := driver.JobOf(d.Destination)
+	return isJob
+}
+
+// destinations returns the outbox destinations that have messages, timers, a relay or a pause. If the URL names a
+// destination, it returns only that one.
 func (r *request) destinations(s *operations.Summary) (all []destination) {
 	backlogs := map[string]driver.OutboxBacklog{}
 	relays := map[string]workstate.Destination{}
@@ -50,6 +61,11 @@ func (r *request) destinations(s *operations.Summary) (all []destination) {
 	for i := range s.Pauses {
 		backlogs[s.Pauses[i].Destination] = driver.OutboxBacklog{}
 	}
+	scheduled := map[string]int64{}
+	for _, b := range s.Scheduled {
+		backlogs[b.Destination] = driver.OutboxBacklog{}
+		scheduled[b.Destination] = b.Messages
+	}
 	for _, b := range s.Outbox {
 		backlogs[b.Destination] = b
 	}
@@ -59,6 +75,7 @@ func (r *request) destinations(s *operations.Summary) (all []destination) {
 		}
 		d := destination{OutboxBacklog: backlogs[name], Pause: r.pauseState(pauseTarget{Destination: name}, s.Pauses)}
 		d.Destination = name
+		d.Scheduled = scheduled[name]
 		d.Relays = relays[name]
 		d.Targets = strings.Join(d.Relays.Targets, ", ")
 		d.Shown = r.showState(d.Relays.WorkStatus, workload{isDue: d.Messages > 0, notPaused: d.Relays.NotPaused})
@@ -115,6 +132,9 @@ func getOutbox(ctx context.Context, r *request) (response, error) {
 	}
 	summary, err := r.admin.Summary(ctx)
 	v.Destinations = r.destinations(&summary)
+	if f.Destination == "" {
+		v.Destinations = slices.DeleteFunc(v.Destinations, destination.isJob)
+	}
 	v.OutboxCapped = summary.OutboxCapped
 	return page{template: "outbox", title: "Outbox", data: v, near: r.nearKeys(ctx, len(v.Rows))}, err
 }
@@ -163,6 +183,9 @@ type outboxConfirmation struct {
 
 // getOutboxConfirm previews a retry or a discard of outbox messages. A dry run of the action gives the count.
 func getOutboxConfirm(ctx context.Context, r *request) (response, error) {
+	if list, isEmpty := r.backToList("outbox"); isEmpty {
+		return list, nil
+	}
 	action, req, err := r.outboxRequest()
 	if err != nil {
 		return nil, err
@@ -207,5 +230,10 @@ func postOutboxConfirm(ctx context.Context, r *request) (string, error) {
 			return n, err
 		})
 	})
-	return withNotice(link("outbox", "state", r.query.Get("state")), "outbox-"+string(action), n, max(len(req.Filter.IDs)-n, 0)), err
+	done := "outbox-" + string(action)
+	skipped := max(len(req.Filter.IDs)-n, 0)
+	if req.Filter.Scheduled && action == operations.Discard && skipped > 0 {
+		done = "scheduled-late"
+	}
+	return withNotice(link("outbox", "state", r.query.Get("state")), done, n, skipped), err
 }

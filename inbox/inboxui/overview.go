@@ -31,6 +31,8 @@ type overview struct {
 	operations.Summary
 	Cards        []*consumerCard
 	Retired      []operations.ConsumerStats // these have no card
+	JobRows      []jobSummary
+	Schedules    []operations.Schedule
 	Destinations []destination
 	Periods      []string
 	Period       string
@@ -41,7 +43,7 @@ type overview struct {
 	Lost       bool // a report of lost commits needs an operator
 	Restricted bool // a consumer could not run on the dashboard's connection
 	// The page is still useful if one of these parts fails.
-	ChartError, FindingsError *statusError
+	ChartError, SchedulesError, FindingsError *statusError
 }
 
 // consumerCard is the part of the overview for one consumer.
@@ -62,6 +64,14 @@ type consumerCard struct {
 func (c *consumerCard) Retirable() bool {
 	servesCalls := c.State == "" && c.Chart != nil && c.Chart.Total > 0 // Handled keys without a heartbeat come from a caller of Process.
 	return c.Registered && c.Instances == 0 && c.State != driver.Retired && !c.IsAPI() && !servesCalls
+}
+
+// PendingState returns the state of the parked messages to which the number Pending links.
+func (c *consumerCard) PendingState() string {
+	if c.Waiting > 0 && c.Retry == 0 {
+		return string(driver.ParkedWaiting)
+	}
+	return string(driver.ParkedRetry)
 }
 
 // middlewareKey is the key definition that an idempotency.Middleware registers.
@@ -90,8 +100,8 @@ func (r *request) newCard(c operations.ConsumerStats, s *operations.Summary, act
 	return card
 }
 
-// getOverview shows a card for each consumer, those in trouble first, followed by the outbox destinations and the
-// findings about the database's settings.
+// getOverview shows a card for each consumer, those in trouble first, followed by the jobs, the schedules, the outbox
+// destinations and the findings about the database's settings.
 func getOverview(ctx context.Context, r *request) (response, error) {
 	v := overview{Periods: periods, Period: cmp.Or(r.query.Get("period"), defaultPeriod)}
 	period, err := timeinput.Duration(v.Period)
@@ -128,6 +138,7 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 		return cmp.Or(workstate.TroubleFirst(a.Status(), b.Status()), ignoredPausesFirst, withDeadLettersFirst)
 	})
 	v.Destinations = r.destinations(&v.Summary)
+	v.addJobs(ctx, r)
 	if v.Findings, err = r.admin.Findings(ctx, driver.AdviceRequest{}); err != nil {
 		v.FindingsError = r.explain(err)
 	}
@@ -141,4 +152,22 @@ func getOverview(ctx context.Context, r *request) (response, error) {
 	v.Unsafe = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Severity == inbox.SeverityError })
 	v.Lost = slices.ContainsFunc(v.Findings, func(f inbox.Finding) bool { return f.Code == health.LossCode && f.Severity == inbox.SeverityWarning })
 	return page{template: "overview", title: "Overview", data: v, refresh: r.query.Get("refresh") != ""}, nil
+}
+
+// addJobs moves the cards and the destinations of jobs into one table, and reads the schedules. A job that the URL selects
+// keeps its card.
+func (v *overview) addJobs(ctx context.Context, r *request) {
+	selected := r.query.Get("consumer")
+	isJob := func(c *consumerCard) bool { return slices.Contains(v.Jobs, c.Name) }
+	v.JobRows = jobSummaries(slices.DeleteFunc(slices.Clone(v.Cards), func(c *consumerCard) bool { return !isJob(c) }), v.Destinations)
+	v.Destinations = slices.DeleteFunc(v.Destinations, destination.isJob)
+	var err error
+	if v.Schedules, err = r.admin.Schedules(ctx, selected); err != nil {
+		v.SchedulesError = r.explain(err)
+	}
+	if selected == "" {
+		v.Cards = slices.DeleteFunc(v.Cards, isJob)
+	} else {
+		v.JobRows = slices.DeleteFunc(v.JobRows, func(j jobSummary) bool { return j.Name != selected })
+	}
 }

@@ -66,7 +66,8 @@ func parseTemplates() (*template.Template, error) {
 		"clock":  func(t time.Time) string { return t.UTC().Format(display.MomentLayout) },
 
 		"link": link, "extend": extend, "keyLink": keyLink, "messageLink": messageLink, "resolveLink": resolveLink,
-		"advice": adviceFor,
+		"causeLink": causeLink, "jobLabel": labelOf, "jobActions": jobActions,
+		"advice": adviceFor, "overtaken": func() string { return display.Overtaken },
 	}).ParseFS(templateFiles, "templates/*.html")
 }
 
@@ -79,6 +80,8 @@ type page struct {
 	// refresh makes the browser reload the page periodically.
 	refresh bool
 	near    []string // similar keys to suggest if the page has no rows
+	// problem is the error in the page's form, which the user has posted.
+	problem *statusError
 }
 
 // frame is the argument of the templates: a page's data and what all pages share.
@@ -88,7 +91,8 @@ type frame struct {
 	// Section is the current entry of the navigation, and Asset is assetVersion. Notice is the banner with the result
 	// of the last action. MayAct means that actions are allowed, and Near has similar keys to suggest.
 	Title, Section, User, Asset string
-	Notice                      string
+	Notice                      banner
+	Problem                     *statusError
 	Now                         time.Time
 	MayAct, Refresh, ShowBodies bool
 	Near                        []string
@@ -99,7 +103,7 @@ func (p page) write(w http.ResponseWriter, r *request) error {
 	var b bytes.Buffer
 	err := r.templates.ExecuteTemplate(&b, p.template, &frame{
 		r: r, Data: p.data, Title: p.title, Section: r.section, User: r.user, Asset: assetVersion,
-		Notice: r.notice(), Now: r.now, MayAct: r.mayAct(), Refresh: p.refresh, ShowBodies: r.cfg.ShowBodies, Near: p.near,
+		Notice: r.notice(), Problem: p.problem, Now: r.now, MayAct: r.mayAct(), Refresh: p.refresh, ShowBodies: r.cfg.ShowBodies, Near: p.near,
 	})
 	if err != nil {
 		return fmt.Errorf("render the page: %w", err)

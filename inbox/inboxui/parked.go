@@ -33,7 +33,7 @@ var stateTabs = []stateTab{
 }
 
 // actionLinks is the argument of the template "actions". A link is empty if its action does not apply.
-type actionLinks struct{ Resolve, Retry, Discard string }
+type actionLinks struct{ Resolve, Retry, Discard, RunTimer, CancelTimer string }
 
 // Links returns the links to the confirmation pages of the actions that apply in this state. confirm is the URL of that
 // page without the parameter "action".
@@ -49,6 +49,16 @@ func (t stateTab) Links(confirm string, reason inbox.Reason) (l actionLinks) {
 		l.Discard = extend(confirm, "action", string(operations.Discard))
 	}
 	return l
+}
+
+// parkedActions returns the links to the actions on one message. The confirmation of a retry warns if it is overtaken.
+func parkedActions(p *driver.ParkedRecord) actionLinks {
+	tab, _ := tabOf(p.State)
+	links := tab.Links(messageLink("confirm", p.ID), p.Reason)
+	if p.State == driver.ParkedDead && p.Overtaken {
+		links.Retry = extend(links.Retry, "overtaken", "1")
+	}
+	return links
 }
 
 // tabOf returns the tab of a state. For an unknown state it returns the first tab and false.

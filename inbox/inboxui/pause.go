@@ -30,7 +30,7 @@ func (r *request) pauseTarget() (pauseTarget, error) {
 
 // Back returns the URL of the page that has the target's pause and resume buttons.
 func (t pauseTarget) Back() string {
-	if t.Destination != "" {
+	if _, isJob := driver.JobOf(t.Destination); t.Destination != "" && !isJob {
 		return link("outbox")
 	}
 	return link("")
@@ -99,10 +99,10 @@ func (r *request) changePause(ctx context.Context, action string, change func(co
 		})
 	})
 	if errors.Is(err, inbox.ErrNotFound) {
-		return "", &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: err.Error()}
+		return "", refused(http.StatusNotFound, err)
 	}
 	if errors.Is(err, operations.ErrAlreadyPaused) {
-		return "", &statusError{status: http.StatusConflict, Text: "It is already paused, so nothing was changed.", Detail: err.Error()}
+		return "", failf(http.StatusConflict, "It is %v.", operations.Refusal(err))
 	}
 	return withNotice(t.Back(), action, n, 0), err
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/operations"
 )
 
 // This file has the page that retires a consumer. That hides a name which is no longer used from the overview, and
@@ -48,9 +49,9 @@ func postRetire(ctx context.Context, r *request) (string, error) {
 	})
 	switch {
 	case errors.Is(err, inbox.ErrNotFound):
-		return "", &statusError{status: http.StatusNotFound, Text: "There is no such consumer.", Detail: err.Error()}
+		return "", refused(http.StatusNotFound, err)
 	case errors.Is(err, inbox.ErrInFlight):
-		return "", &statusError{status: http.StatusConflict, Text: "The consumer is in use. Nothing was changed.", Detail: err.Error()}
+		return "", failf(http.StatusConflict, "The consumer is in use: %v. Nothing was changed.", operations.Refusal(err))
 	}
 	return withNotice(link(""), "retire", n, 0), err
 }

@@ -25,6 +25,8 @@ type search struct {
 	// a message yet, with their states.
 	Running []operations.RunningKey
 	Behind  []string
+	// Jobs has the jobs whose key, timer's id or cause matches. Only the first page has any.
+	Jobs *operations.FoundJobs
 }
 
 // getSearch shows one page of the keys that begin with the parameter "q".
@@ -53,7 +55,12 @@ func getSearch(ctx context.Context, r *request) (response, error) {
 	if err := v.addStates(ctx, r); err != nil {
 		return nil, err
 	}
-	return page{template: "search", title: strings.TrimSpace("Search " + v.Text), data: v}, nil
+	v.Jobs = new(operations.FoundJobs)
+	if req.After == (inbox.Key{}) {
+		// Any beginning counts for jobs only if it does for the listed keys.
+		v.Jobs, err = r.findJobs(ctx, v.Text, req.Match == operations.MatchPrefix || result.Match == operations.MatchPrefix && len(result.Keys) > 0)
+	}
+	return page{template: "search", title: strings.TrimSpace("Search " + v.Text), data: v}, err
 }
 
 // addStates adds information from the consumers' heartbeats: the matching keys whose handlers are running and that have

@@ -33,9 +33,9 @@ type PastAction struct {
 	At time.Time
 	// User and Note are the arguments of As.
 	User, Note string
-	// Action is retry, discard, correct, resolve, pause, resume, outbox retry, outbox discard, forget, forget keys, undo,
-	// replay, repair plan, repair run, repair cancel, rename, retire, dismiss losses, dismiss notice or horizon reset. A
-	// release may add others. Detail describes the action's other arguments, and may be empty.
+	// Action is retry, discard, correct, resolve, pause, resume, outbox retry, outbox discard, timer cancel, timer run,
+	// forget, forget keys, undo, replay, repair plan, repair run, repair cancel, rename, retire, dismiss losses, dismiss notice or
+	// horizon reset. A release may add others. Detail describes the action's other arguments, and may be empty.
 	Action, Detail string
 	// Key and Destination say what it changed, as far as they apply. A long message key is in its stored form.
 	inbox.Key

@@ -23,6 +23,9 @@ import (
 // ErrNotCorrectable is wrapped by the error of Admin.Correct if the message or the new body rules a correction out.
 var ErrNotCorrectable = errors.New("the message cannot be corrected")
 
+// NotRetried is the PastAction.Detail of a correction that has left its message a dead letter. It is a stored format.
+const NotRetried = "not retried, because it is overtaken"
+
 // Correct implements inboxadmin.Admin.Correct. It replaces the body of a failed message, and retries the message.
 func (a *Admin) Correct(ctx context.Context, p *driver.ParkedRecord, body []byte) error {
 	_, err := a.CorrectAndLocate(ctx, p, body)
@@ -61,7 +64,12 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 	if err != nil {
 		return "", err
 	}
-	record, err := a.newRecord(ctx, &PastAction{Action: "correct"})
+	action := PastAction{Action: "correct"}
+	staysDead := p.State == driver.ParkedDead && p.Overtaken
+	if staysDead {
+		action.Detail = NotRetried
+	}
+	record, err := a.newRecord(ctx, &action)
 	if err != nil {
 		return "", err
 	}
@@ -70,7 +78,6 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		return "", err
 	}
 	ids := []int64{p.ID}
-	staysDead := p.State == driver.ParkedDead && p.Overtaken
 	retried := a.newRetryHolds() // It delays the retry until the running handlers of the lane have ended.
 	holds, err := retried.prepare(ctx, ids)
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 //
 // It checks the database's settings, the inbox tables, the role's privileges, and the states of consumers and relays. It
 // checks whether most messages of a source are rejected as outside the window (older than the keys that are kept), and
-// whether processes use one name for different things. It also lists the open repairs, the reports of lost commits and
-// the sequences that lag behind their tables, and counts the undone keys that have not run again.
+// whether processes use one name for different things. It also lists the open repairs, the overdue schedules, the reports
+// of lost commits and the sequences that lag behind their tables, and counts the undone keys that have not run again.
 //
 // With an error it also returns the findings so far, for example with inbox.ErrNoSchema. The findings
 // are nil only if it could not read the settings.
@@ -52,8 +52,9 @@ func (a *Admin) Findings(ctx context.Context, r driver.AdviceRequest) ([]inbox.F
 		undone, undoneErr := a.undoneFindings(ctx, r.Consumer)
 		repairs, repairsErr := a.repairFindings(ctx, r.Consumer)
 		progress, progressErr := a.progressFindings(ctx, r.Consumer)
-		found = append(found, slices.Concat(refused, states, losses, sequences, undone, repairs, progress)...)
-		err = cmp.Or(refusedErr, statesErr, lossesErr, undoneErr, repairsErr, progressErr)
+		schedules, schedulesErr := a.scheduleFindings(ctx, r.Consumer)
+		found = append(found, slices.Concat(refused, states, losses, sequences, undone, repairs, progress, schedules)...)
+		err = cmp.Or(refusedErr, statesErr, lossesErr, undoneErr, repairsErr, progressErr, schedulesErr)
 		if !errors.Is(accessErr, inbox.ErrPrivilege) {
 			err = cmp.Or(accessErr, err)
 		}

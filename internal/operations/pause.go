@@ -93,10 +93,11 @@ func (a *Admin) ResumeOutbox(ctx context.Context, name string) (wasPaused bool, 
 func (a *Admin) savePause(ctx context.Context, p driver.Pause, length time.Duration) (saved driver.Pause, err error) {
 	action := PastAction{Action: "pause", Note: p.Note, Consumer: p.Consumer, Destination: p.Destination}
 	_, err = a.writeAction(ctx, &action, func(run sqlstore.Runner) (_ bool, err error) {
-		if err := a.requireReplaceable(ctx, run, &p, length); err != nil {
+		extended := p
+		if extended.Note, err = a.noteAfter(ctx, run, &p, length); err != nil {
 			return false, err
 		}
-		if saved, err = sqlstore.Pauser(run).SavePause(ctx, p, length); !saved.Until.IsZero() {
+		if saved, err = sqlstore.Pauser(run).SavePause(ctx, extended, length); !saved.Until.IsZero() {
 			action.Detail = "until " + saved.Until.UTC().Format(time.RFC3339)
 		}
 		return true, err
@@ -152,13 +153,13 @@ func (r *statsReader) readPauses(ctx context.Context) (err error) {
 // ErrAlreadyPaused is wrapped by the error of a pause that may not replace the stored one.
 var ErrAlreadyPaused = errors.New("already paused")
 
-// requireReplaceable locks the stored pause that p would replace, and returns ErrAlreadyPaused if p may not replace it.
-// The operator who stored that pause relies on its end, so p must not end earlier. This also holds for the same user,
-// because operators may share a name. Only the same user may replace a pause without an end, so that its note is kept.
-func (a *Admin) requireReplaceable(ctx context.Context, run sqlstore.Runner, p *driver.Pause, length time.Duration) error {
+// noteAfter locks the stored pause that p would replace, and returns the note to store, which keeps that pause's note. The
+// error is ErrAlreadyPaused unless p extends the stored pause, or repeats the call that has stored it. That also holds for
+// the same user, because operators may share a name.
+func (a *Admin) noteAfter(ctx context.Context, run sqlstore.Runner, p *driver.Pause, length time.Duration) (string, error) {
 	stored, found, err := sqlstore.Pauser(run).Lock(ctx, p)
 	if err != nil || !found {
-		return err
+		return p.Note, err
 	}
 	// Read the database's time, and from the audit log the user who has stored that pause.
 	var now time.Time
@@ -167,21 +168,26 @@ func (a *Admin) requireReplaceable(ctx context.Context, run sqlstore.Runner, p *
 where message_key = '' and action = 'pause' and consumer = $1 and destination = $2 and acted_at >= {time $3} order by id desc limit 1`,
 		p.Consumer, p.Destination, stored.Since.UnixMicro()).Scan(&user))
 	if err != nil {
-		return err
+		return "", err
 	}
+	const between = "; "
+	hasNote := strings.HasSuffix(between+stored.Note, between+p.Note)
 	end := "someone resumes it"
-	replaces := length == 0 && user == a.user
+	replaces := length == 0 && user == a.user && hasNote
 	if !stored.Until.IsZero() {
 		end = display.Moment(stored.Until, now)
 		replaces = length == 0 || !now.Add(length).Before(stored.Until)
 	}
-	if replaces {
-		return nil
+	switch {
+	case replaces && (hasNote || p.Note == ""):
+		return stored.Note, nil
+	case replaces:
+		return strings.TrimPrefix(stored.Note+between+p.Note, between), nil
 	}
 	var note string
 	if stored.Note != "" {
 		note = fmt.Sprintf(", with the note %q", stored.Note)
 	}
-	return fmt.Errorf("%w by %s since %s, until %s%s: that pause stays; to replace it, resume first",
+	return "", fmt.Errorf("%w by %s since %s, until %s%s: that pause stays; to replace it, resume first",
 		ErrAlreadyPaused, cmp.Or(user, "an operator"), display.Moment(stored.Since, now), end, note)
 }

@@ -78,6 +78,8 @@ type FoundKey struct {
 	At time.Time
 	// These count its parked messages. Pending ones will get another attempt.
 	Pending, Dead, Discarded int
+	// Overtaken counts those of Dead that a later message of their lane has overtaken.
+	Overtaken int
 }
 
 // Search implements inboxadmin.Admin.Search.
@@ -154,7 +156,7 @@ func (s *keySearch) readBothTables(ctx context.Context, match Match, limit int) 
 		if len(s.parked) == 0 {
 			break
 		}
-		from, to := s.keyRange(part)
+		from, to := part.keyRange(s.Text)
 		inScopes, args := sqlstore.InScopes(s.parked, sqlstore.Key(s.After).Args(from, to, limit)...)
 		// The row comparison is wrapped in CASE, because the planner could otherwise use it as the range of the index
 		// scan.
@@ -213,16 +215,16 @@ func (m Match) split() []Match {
 }
 
 // keyRange returns the first key that matches, and the first after it that does not.
-func (s *keySearch) keyRange(match Match) (from, to string) {
-	switch match {
+func (m Match) keyRange(text string) (from, to string) {
+	switch m {
 	case matchExact:
-		return s.Text, s.Text + smallest
+		return text, text + smallest
 	case matchSpaced:
-		return s.Text + smallest, s.Text + "!" // "!" follows the space and the control characters.
+		return text + smallest, text + "!" // "!" follows the space and the control characters.
 	case matchLonger:
-		return s.Text + separator, s.Text + afterSeparator
+		return text + separator, text + afterSeparator
 	}
-	return s.Text, afterPrefix(s.Text)
+	return text, afterPrefix(text)
 }
 
 // afterPrefix returns the first text after all stored keys that begin with prefix, or "" for an empty prefix, which has no bound.
@@ -318,8 +320,8 @@ func (s *keySearch) inAnyScope() string {
 // scanArgs returns the arguments of inAnyScope, and the limit as $10.
 func (s *keySearch) scanArgs(after inbox.Key, match Match, limit int) []any {
 	parts := match.split()
-	from1, to1 := s.keyRange(parts[0])
-	from2, to2 := s.keyRange(parts[len(parts)-1])
+	from1, to1 := parts[0].keyRange(s.Text)
+	from2, to2 := parts[len(parts)-1].keyRange(s.Text)
 	return sqlstore.Key(after).Args(s.Tenant, s.Consumer, from1, to1, from2, to2, limit)
 }
 
@@ -335,7 +337,7 @@ func (s *keySearch) readKeys(ctx context.Context, match Match, columns string, l
 			if !c.has(part) || limit == 0 {
 				continue
 			}
-			from, to := s.keyRange(part)
+			from, to := part.keyRange(s.Text)
 			if c.tenant == s.After.Tenant && c.consumer == s.After.Consumer {
 				from = max(from, s.After.MessageKey+smallest)
 			}
@@ -457,7 +459,7 @@ order by message_key limit 1`, scopes[0].Tenant, consumer, from).Scan(&key))
 // The columns of a FoundKey in row i of inbox_parked and of inbox.
 const (
 	foundParked = `i.tenant, i.consumer, i.message_key, max(coalesce(i.dead_at, i.parked_at)), count(*) filter (where i.state in ('retry', 'waiting')),
-  count(*) filter (where i.state = 'dead'), count(*) filter (where i.state = 'discarded')`
+  count(*) filter (where i.state = 'dead'), count(*) filter (where i.state = 'discarded'), count(*) filter (where i.state = 'dead' and i.overtaken)`
 	foundKeys = `i.tenant, i.consumer, i.message_key, i.status, i.processed_at`
 )
 
@@ -465,7 +467,7 @@ const (
 func scanParked(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
 	return func(rows sqlstore.Rows) error {
 		var k FoundKey
-		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, (*column.Time)(&k.At), &k.Pending, &k.Dead, &k.Discarded)
+		err := rows.Scan(&k.Tenant, &k.Consumer, &k.MessageKey, (*column.Time)(&k.At), &k.Pending, &k.Dead, &k.Discarded, &k.Overtaken)
 		found[k.Key] = k
 		return err
 	}
@@ -481,6 +483,7 @@ func scanKey(found map[inbox.Key]FoundKey) func(sqlstore.Rows) error {
 		k.Pending = parked.Pending
 		k.Dead = parked.Dead
 		k.Discarded = parked.Discarded
+		k.Overtaken = parked.Overtaken
 		found[k.Key] = k
 		return err
 	}

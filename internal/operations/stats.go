@@ -40,6 +40,11 @@ type Stats struct {
 	// Outbox counts the unsent messages of each destination, as Admin.CountOutbox does. It is empty if a consumer is
 	// selected.
 	Outbox []driver.OutboxBacklog
+	// Scheduled counts the timers of each job and the scheduled messages of each destination, up to MaxCount. It is empty if a
+	// consumer is selected.
+	Scheduled []driver.ScheduledBacklog
+	// Schedules has the schedules among the selected consumers.
+	Schedules []Schedule
 	// Pauses has the pauses of the selected consumers and, if no consumer is selected, of the destinations. It includes
 	// both the operators' pauses and those that processes report.
 	Pauses []driver.Pause
@@ -118,7 +123,7 @@ func (a *Admin) Stats(ctx context.Context, consumer string) (Stats, error) {
 		{"keys", r.readKeys}, {"expired keys", r.readExpired}, {"parked messages", r.readParked},
 		{"recently handled keys", r.readRates}, {"size", r.readSize}, {"purge's progress", r.readPurge}, {"outbox", r.readOutbox},
 		{"pauses", r.readPauses}, {"running instances", r.readInstances}, {"unfinished runs", r.readUnfinished}, {"notices", r.countNotices},
-		{"undone keys", r.countUndone}, {"repairs", r.readRepairs},
+		{"undone keys", r.countUndone}, {"repairs", r.readRepairs}, {"schedules", r.readSchedules},
 	})
 	if err == nil && consumer != "" && r.consumers[consumer] == nil {
 		return Stats{}, fmt.Errorf("inboxadmin: consumer %q: %w", consumer, inbox.ErrNotFound)
@@ -312,7 +317,9 @@ func (r *statsReader) readOutbox(ctx context.Context) (err error) {
 	if r.only != "" {
 		return nil
 	}
-	r.stats.Outbox, err = r.admin.CountOutbox(ctx)
+	if r.stats.Outbox, err = r.admin.CountOutbox(ctx); err == nil {
+		r.stats.Scheduled, err = r.admin.store.CountScheduled(ctx, MaxCount)
+	}
 	return err
 }
 
@@ -323,6 +330,10 @@ type Summary struct {
 	// Purge and Outbox have the same meaning as in Stats.
 	Purge  PurgeStats
 	Outbox []driver.OutboxBacklog
+	// Scheduled is as in Stats, but each count stops at ReadLimit.
+	Scheduled []driver.ScheduledBacklog
+	// Jobs names the consumers that are jobs or schedules.
+	Jobs []string
 	// States, Pauses and Relays have the same meaning as in Stats.
 	States map[string]ConsumerState
 	Pauses []driver.Pause
@@ -338,7 +349,7 @@ func (a *Admin) Summary(ctx context.Context) (Summary, error) {
 	r := &summaryReader{admin: a}
 	stats, err := r.read(ctx, []statsPart{
 		{"expired keys", r.readFirstExpired}, {"parked messages", r.readSomeParked}, {"pauses", r.readPauses}, {"running instances", r.readInstances},
-		{"purge's progress", r.readPurge}, {"outbox", r.readSomeOutbox}, {"notices", r.countNotices},
+		{"purge's progress", r.readPurge}, {"outbox", r.readSomeOutbox}, {"notices", r.countNotices}, {"jobs", r.readJobs},
 	})
 	if err != nil {
 		return Summary{}, err
@@ -383,6 +394,14 @@ func (r *summaryReader) readSomeParked(ctx context.Context) error {
 		*capped = total == ReadLimit
 	}
 	return nil
+}
+
+// readJobs fills Summary.Jobs and Summary.Scheduled.
+func (r *summaryReader) readJobs(ctx context.Context) (err error) {
+	if r.summary.Jobs, err = r.admin.jobNames(ctx); err == nil {
+		r.summary.Scheduled, err = r.admin.store.CountScheduled(ctx, ReadLimit)
+	}
+	return err
 }
 
 // readSomeOutbox counts up to ReadLimit outbox messages by destination. A message with attempts was rejected by the

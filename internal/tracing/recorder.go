@@ -2,6 +2,7 @@ package tracing
 
 import (
 	"context"
+	"time"
 
 	"github.com/ackafter/ackafter/broker"
 )
@@ -22,6 +23,10 @@ type Recorder interface {
 	// Send is called before an attempt to publish. It returns the context for the publisher, and a function to call
 	// once afterwards.
 	Send(ctx context.Context, e SendEvent) (context.Context, func(SendResult))
+
+	// WatchSchedules reports for each schedule how long its next slot has been due, until stop is called. overdue is called at
+	// each collection of metrics.
+	WatchSchedules(overdue func() map[string]time.Duration) (stop func() error, err error)
 }
 
 // SendEvent is an attempt of a relay to publish.
