@@ -82,6 +82,18 @@ func actionCases(died string) []actionCase {
 		},
 		want: pastAction{Action: "outbox discard", Detail: "messages: 3", Count: 3}, onKey: "A1|shipped",
 	}, {
+		command: "timer cancel expiry T1", page: fmt.Sprint("view=timer&action=cancel&job=expiry&timer=T1&due=", timerDue.UnixMicro()),
+		call: func(ctx context.Context, a admin) error {
+			return errorOf(a.CancelTimer(ctx, operations.Timer{Job: "expiry", ID: "T1"}))
+		},
+		want: pastAction{Action: "timer cancel", Consumer: "shop", MessageKey: "T1|placed", Destination: "job:expiry", Detail: "timer T1, set for 2200-01-02T03:04:05Z", Count: 1}, onKey: "T1|placed",
+	}, {
+		command: "timer run expiry T2", page: fmt.Sprint("view=timer&action=run&job=expiry&timer=T2&due=", timerDue.UnixMicro()),
+		call: func(ctx context.Context, a admin) error {
+			return errorOf(a.RunTimer(ctx, operations.Timer{Job: "expiry", ID: "T2"}))
+		},
+		want: pastAction{Action: "timer run", Consumer: "shop", MessageKey: "T2|placed", Destination: "job:expiry", Detail: "timer T2, set for 2200-01-02T03:04:05Z", Count: 1}, onKey: "T2|placed",
+	}, {
 		command: "pause shop", page: "view=pause&consumer=shop",
 		call: func(ctx context.Context, a admin) error { return errorOf(a.Pause(ctx, "shop", 0, "")) },
 		want: pastAction{Action: "pause", Consumer: "shop", Count: 1},
@@ -139,7 +151,7 @@ func actionCases(died string) []actionCase {
 		call: func(ctx context.Context, a admin) error {
 			return errorOf(a.RenameConsumer(ctx, operations.RenameRequest{From: "shop", To: "store", Stopped: true}))
 		},
-		want: pastAction{Action: "rename", Consumer: "store", Detail: "from shop, keys: 2, parked: 4, steps: 4, outbox: 0", Count: 1},
+		want: pastAction{Action: "rename", Consumer: "store", Detail: "from shop, keys: 2, parked: 4, steps: 4, outbox: 1", Count: 1},
 	}}
 }
 
@@ -156,6 +168,8 @@ func TestEveryActionLeavesOneRecord(t *testing.T) {
 func checkRecords(t *testing.T, term *terminal, origin string) {
 	charged(t, term)
 	backlog(term)
+	term.insertTimer("", "T1", timerDue)
+	term.insertTimer("", "T2", timerDue)
 	for i, n := range []string{"1", "2", "3"} {
 		term.insertParked(parkedRow{id: int64(11 + i), consumer: "shop", key: "D" + n, state: "dead", reason: "permanent error", parked: ago(time.Hour)})
 		term.insertKey(keyRow{consumer: "shop", tenant: "acme", key: "F|" + n, result: []byte("{}")})

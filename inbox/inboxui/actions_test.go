@@ -37,7 +37,7 @@ func TestRetryAndDiscard(t *testing.T) {
 		_, err := s.db.ExecContext(t.Context(), `update inbox_parked set parked_at = (select expires_at from inbox) where message_key = '6|paid'`)
 		noError(t, err)
 		confirmation.submit("limit", "3", "note", " ").shows(http.StatusBadRequest, "Say why")
-		confirmation.submit("note", "test data").shows(http.StatusBadRequest, `"limit" must be a positive number`)
+		confirmation.submit("note", "test data").shows(http.StatusBadRequest, "Say how many")
 		confirmation.submit("limit", "3", "note", "test data").shows(ok, "Discarded 2 messages.", "charge 6 failed 1", "another failure 1").
 			click("Discarded").shows(ok, "ann: test data 2").lacks("Retry…", "Discard…")
 		v.logged(`action=discard consumer=billing state=dead reason="permanent error"`, `note="ann: test data" changed=2`)
@@ -160,8 +160,12 @@ func TestRetryLeavesOutOvertaken(t *testing.T) {
 		_, err := s.db.ExecContext(t.Context(), `update inbox_parked set overtaken = true`)
 		noError(t, err)
 		v := s.open(t, inboxui.Config{AllowActions: true, AllowCorrections: true, ShowBodies: true})
-		v.get("?view=correct&id=1").shows(ok, "has overtaken this one").
-			submit("body", string(event("1", "paid").Body)+" ", "note", "a typo").shows(ok, "Nothing to retry", "has overtaken").
+		v.get("?view=correct&id=1").shows(ok, "has overtaken this one").lacks("Save and retry").
+			submit("body", string(event("1", "paid").Body)+" ", "note", "a typo").shows(ok, "was not retried", "(overtaken)", "or else discard it")
+		v.get("?view=messages").shows(ok, "1|paid overtaken")
+		v.get("?view=search&q=1").shows(ok, "1 dead letter 1 overtaken").click("1|paid").shows(ok, "(overtaken)", "Corrected by ann").lacks("and retried").
+			click("Retry…").shows(ok, "Retry 1 message?", "run after the later messages")
+		v.get("?view=confirm&action=retry&id=1").shows(ok, "Nothing to retry", "has overtaken").
 			click("Include the overtaken dead letters").shows(ok, "Retry 1 message?", "run after the later messages").
 			submit().shows(ok, "Retried 1 message.")
 	})

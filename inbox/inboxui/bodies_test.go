@@ -29,7 +29,9 @@ func TestNoPageShowsHiddenBodies(t *testing.T) {
 update inbox_steps set request = cast('"secret request"' as blob);
 insert into inbox_notices values ('n1', 'shipping', 'label', 'c0ffee', 1);
 insert into inbox_outbox (destination, lane, message_id, broker_key, headers, body, created_at) select 'mail', 1, 'm', broker_key, headers, body, 1 from inbox_parked;
-insert into inbox_scheduled (destination, lane, message_id, broker_key, headers, body, created_at, due_at) select 'mail', 1, 'm', broker_key, headers, body, 1, 1 from inbox_parked`)
+insert into inbox_scheduled (destination, lane, message_id, broker_key, headers, body, created_at, due_at) select 'mail', 1, 'm', broker_key, headers, body, 1, 1 from inbox_parked;
+insert into inbox_scheduled (destination, lane, message_id, timer_id, broker_key, headers, body, created_at, due_at)
+select 'job:expiry', 1, 'j', '1', cast('1' as blob), headers, body, 1, 9000000000000000 from inbox_parked where id = 1`)
 	noError(t, err)
 
 	// reveals means that the page has a secret with ShowBodies, and refused that it needs that setting.
@@ -52,6 +54,8 @@ insert into inbox_scheduled (destination, lane, message_id, broker_key, headers,
 		"calls":          {queries: []string{""}},
 		"resolve":        {queries: []string{"consumer=shipping&key=4|paid&step=label"}, reveals: true},
 		"dismiss":        {queries: []string{"notice=n1"}},
+		"timers":         {queries: []string{""}},
+		"timer":          {queries: []string{"action=cancel&job=expiry&timer=1&due=9000000000000000"}},
 		"outbox":         {queries: []string{"", "state=scheduled"}, reveals: true},
 		"outbox-body":    {queries: []string{"id=1", "id=1&state=scheduled"}, reveals: true, refused: true},
 		"outbox-confirm": {queries: []string{"action=discard&id=1"}, reveals: true},

@@ -117,7 +117,7 @@ func (s *shop) rowsOf(t *testing.T, table string) (all []string) {
 }
 
 var changeableTables = []string{
-	"inbox", "inbox_parked", "inbox_steps", "inbox_pauses", "inbox_outbox", "inbox_notices", "inbox_consumers", "inbox_horizons", "inbox_losses", "inbox_bindings",
+	"inbox", "inbox_parked", "inbox_steps", "inbox_pauses", "inbox_outbox", "inbox_scheduled", "inbox_notices", "inbox_consumers", "inbox_horizons", "inbox_losses", "inbox_bindings",
 }
 
 // interruptEverywhere cancels an action at its first statement, then at its second, and so on, until it has a record. Before that, it must
@@ -204,6 +204,8 @@ func TestACanceledCommandIsAllOrNothing(t *testing.T) {
 		s.interruptEverywhere(t, "reset the horizon",
 			"inbox as i where consumer = 'billing' and (i.position is not null or exists (select 1 from inbox_horizons as h where h.position is not null))",
 			func(ctx context.Context) { _ = a.ResetHorizon(ctx, "billing", "orders") })
+		s.addTimer(t)
+		s.interruptEverywhere(t, "cancel a timer", "inbox_scheduled", func(ctx context.Context) { _, _ = a.CancelTimer(ctx, operations.Timer{Job: "expiry", ID: "T1"}) })
 		s.interruptEverywhere(t, "dismiss losses", "inbox_losses", func(ctx context.Context) { _, _ = a.DismissLosses(ctx, "billing") })
 		s.interruptEverywhere(t, "rename", "inbox where consumer = 'billing'", func(ctx context.Context) {
 			_, _ = a.RenameConsumer(ctx, operations.RenameRequest{From: "billing", To: "invoices", Stopped: true})

@@ -252,7 +252,7 @@ func TestOutboxPage(t *testing.T) {
 		noError(t, err)
 		v.get("?view=key&key=A1%7Cpaid").click("Unpublished and refused outbox messages").shows(ok, "first no such topic").lacks("second")
 		page.click("Retry all refused").shows(ok, "Retry 1 outbox message?", "first").lacks("second").submit().shows(ok, "Retried 1 message.")
-		page.click("Scheduled").shows(ok, "later 1 mail", "scheduled due in 3h").lacks("second")
+		page.click("Scheduled").shows(ok, "later 1 mail", "scheduled due 2", " UTC (in 3h)").lacks("second")
 		discard := v.get("?view=outbox-confirm&state=scheduled&action=discard&id=1").shows(ok, "never published", "later")
 		discard.submit().shows(http.StatusBadRequest, "Say why")
 		discard.submit("note", "cancelled").shows(ok, "Discarded 1 message.", "No message is scheduled")

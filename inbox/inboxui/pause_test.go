@@ -20,15 +20,16 @@ func TestASecondPauseNeverShortensTheFirst(t *testing.T) {
 		bob.header.Set("User", "bob")
 		for _, target := range []string{"consumer=billing", "destination=mail"} {
 			ofAnn, ofBob := ann.get("?view=pause&"+target), bob.get("?view=pause&"+target)
-			ofBob.submit("for", "1h").shows(ok, "Paused.")
-			ofAnn.submit("for", "8s").shows(http.StatusConflict, "already paused by bob")
+			ofBob.submit("for", "1h", "note", "upgrade").shows(ok, "Paused.")
+			ofAnn.submit("for", "8s").shows(http.StatusConflict, "already paused by bob").lacks("inboxadmin", "inboxsql")
 			ofAnn.submit("note", "bank is down").shows(ok, "Paused.")
 			ofBob.submit("for", "8s").shows(http.StatusConflict, "already paused by ann", "until someone resumes it", "bank is down")
 			ofBob.submit().shows(http.StatusConflict, "already paused by ann")
 			ofAnn.submit("for", "8s").shows(http.StatusConflict, "already paused by ann")
-			ofAnn.submit("note", "still down").shows(ok, "Paused.")
+			ofAnn.submit("note", "still down").shows(http.StatusConflict, "already paused by ann", "bank is down")
+			ofAnn.submit("note", "bank is down").shows(ok, "Paused.")
 		}
-		s.wantCount(t, 2, "inbox_pauses where until is null and note = 'still down'")
+		s.wantCount(t, 2, "inbox_pauses where until is null and note = 'upgrade; bank is down'")
 		s.wantCount(t, 6, "inbox_actions")
 	})
 }

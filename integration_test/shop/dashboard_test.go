@@ -35,6 +35,7 @@ func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tes
 		{"discard", plain, discardGroup},
 		{"other origin", plain, postFromOtherOrigin},
 		{"states", plain, tourStates},
+		{"jobs", plain, supportJobs},
 		{"dark", plain, preferDark},
 		{"markup on a phone", marked, tourMarkup},
 	}
@@ -44,7 +45,7 @@ func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tes
 		path  string   // With a trailing slash, it is stripped.
 		quick []string // the tasks that make test runs
 	}{
-		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", []string{"search", "retry", "states", "markup on a phone"}},
+		{"postgres under a prefix", postgresDashboard, "/ops/inbox/", []string{"search", "retry", "states", "jobs", "markup on a phone"}},
 		{"postgres at an exact path", postgresDashboard, "/admin/inbox", nil},
 		{"sqlite under a prefix", sqliteDashboard, "/ops/inbox/", nil},
 	} {
@@ -52,6 +53,9 @@ func TestDashboard(t *testing.T) { //nolint:paralleltest // Beside the crash tes
 			t.Run(setup.name+"/"+task.name, func(t *testing.T) {
 				if !slices.Contains(setup.quick, task.name) {
 					testenv.FullOnly(t)
+				}
+				if task.name == "jobs" && strings.HasPrefix(setup.name, "sqlite") {
+					t.Skip("its SQL is for PostgreSQL, and package inboxui tests these pages on SQLite")
 				}
 				rig := setup.rig(t, task.names)
 				mux, handler := http.NewServeMux(), rig.handler

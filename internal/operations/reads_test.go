@@ -31,6 +31,11 @@ type readCase struct {
 // readsManyRows has the methods that are not about one key, with what they read.
 var readsManyRows = map[string]string{
 	"HasTenants":      "it visits each tenant until it finds a key",
+	"FindJobs":        "all jobs and parked messages, until its deadline",
+	"ListTimers":      "all timers",
+	"PendingTimer":    "what FindJobs reads, if the timer is missing",
+	"CancelTimer":     "what PendingTimer reads",
+	"RunTimer":        "what PendingTimer reads",
 	"Activity":        "up to ReadLimit keys, see TestSummariesOfLargeTables",
 	"Summary":         "up to ReadLimit rows of each backlog",
 	"Failures":        "up to ReadLimit parked messages",
@@ -161,6 +166,7 @@ func otherCases(r rig, tenant string) []readCase {
 		{"IsKeyedJob", func(ctx context.Context) error { return errorOf(r.IsKeyedJob(ctx, "billing")) }},
 		{"Now", func(ctx context.Context) error { return errorOf(r.Now(ctx)) }},
 		{"Consumers", func(ctx context.Context) error { return errorOf(r.Consumers(ctx)) }},
+		{"Schedules", func(ctx context.Context) error { return errorOf(r.Schedules(ctx, "")) }},
 		{"Expired", func(ctx context.Context) error { return errorOf(r.Expired(ctx)) }},
 		{"KeptExpired", func(ctx context.Context) error { return errorOf(r.KeptExpired(ctx)) }},
 		{"Horizons", func(ctx context.Context) error { return errorOf(r.Horizons(ctx, "")) }},
