@@ -48,7 +48,8 @@ it, and names the processes that have not confirmed it. The command writes a JSO
 standard error.
 
 A second pause can extend the first, and adds its note. The same user can repeat a pause that has
-no end with the same note. Otherwise the command says who has paused, changes nothing, and exits with 1.`
+no end with the same note. Otherwise the command says who has paused, changes nothing, and exits
+with 1.`
 
 const resumeHelp = ` Work continues within 5 s. If there is no
 such pause, the command says so and succeeds. It writes a JSON audit line to standard error.`

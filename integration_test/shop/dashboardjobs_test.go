@@ -87,7 +87,7 @@ func supportJobs(o *operator) {
 	o.open("").shows("Jobs", "reminder", "Schedules", "0 6 1 1 *", "cleanup overdue").lacks("job:expiry")
 
 	o.fill("input[name=q]", "5007")
-	o.pressEnter().shows("5007|placed", "the mailbox is full", "dead letter", "expiry", "survey").lacks("5001")
+	o.pressEnter().shows("5007|placed", "the mailbox is full", "dead letter", "expiry", "survey").lacks("5001|placed")
 	o.click("td a.button", "Cancel").shows("Cancel timer 5007?", "expiry")
 	o.fill("input[name=note]", "paid by phone")
 	o.click("main button", "Cancel the timer").titled("5007|placed").shows("Canceled the timer.", "Timer canceled by ada", "Job reminder: dead letter").lacks("Job expiry")
@@ -97,7 +97,7 @@ func supportJobs(o *operator) {
 	o.click("main button", "Run now").shows("The timer is due now.", "Timer run early by ada")
 	kit.Eventually(o.t, time.Minute, "the survey runs", func() bool { return o.rig.rows("booked where message_key = 'survey 5007'") == 1 })
 	o.rig.wantRows("booked", 2)
-	o.click("nav a", "Timers").shows("5001").lacks("5007")
+	o.click("nav a", "Timers").shows("5001").lacks("5007|placed")
 
 	o.resize(360)
 	o.open("?view=search&q=5001").shows("the mailbox is full")

@@ -28,7 +28,7 @@ type Schedule struct {
 	LastSlot, NextSlot time.Time
 	// Change is the version that will replace Expression and Zone, or nil.
 	Change *driver.ScheduleVersion
-	// Overdue means that NextSlot has been due for over a minute, so no running process has the schedule.
+	// Overdue means that NextSlot has been due for over a minute without getting a job.
 	Overdue bool
 }
 
@@ -80,7 +80,7 @@ func (a *Admin) scheduleFindings(ctx context.Context, name string) (found []inbo
 		}
 		found = append(found, inbox.Finding{
 			Code: "schedule_overdue", Severity: inbox.SeverityWarning, Setting: "schedule " + s.Name, Value: "due since " + s.NextSlot.UTC().Format(time.RFC3339),
-			Meaning: "Its slots get no jobs, because no running process has the schedule.",
+			Meaning: "Its slots get no jobs, because no process with the schedule is running, or none can write to the database.",
 			Advice: fmt.Sprintf("Start a process that has it, which also runs the missed slots. If it is no longer used, run `ackafter consumer retire %s`.",
 				display.ShellQuote(s.Name)),
 		})
