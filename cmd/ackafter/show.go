@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -114,7 +116,9 @@ func (p *program) showKey(ctx context.Context, db *database, f operations.KeyFil
 	switch {
 	case v.known() || v.namesJob():
 		return p.show(v)
-	case len(v.similar.Keys)+len(v.jobs.Jobs) == 0 && !v.jobs.TimedOut:
+	case v.jobs.TimedOut:
+		return cmp.Or(p.show(v), errJobsUnknown)
+	case len(v.similar.Keys)+len(v.jobs.Jobs) == 0:
 		return p.showNothing(ctx, db, f, v, "no record of the key "+searched(f)+": it was never handled, or it expired and was purged")
 	}
 	if err := p.show(v); err != nil {
@@ -122,6 +126,9 @@ func (p *program) showKey(ctx context.Context, db *database, f operations.KeyFil
 	}
 	return cli.NotFound("no key is exactly " + searched(f) + `: pass one of the listed keys, or list all that begin with it with "ackafter show --prefix"`)
 }
+
+// errJobsUnknown replaces the exit code 3 if a job may exist.
+var errJobsUnknown = errors.New("there is no such key, but the search for jobs ran out of time: pass --tenant, --consumer or a higher --timeout")
 
 // showNothing returns the error for a search that found no key, with hints on how keys are built. With --json it also
 // prints the empty view.
@@ -210,8 +217,10 @@ func (p *program) showPrefix(ctx context.Context, db *database, f operations.Key
 	if v.jobs, err = db.admin.FindJobs(ctx, operations.JobSearch{Text: f.MessageKey, Prefix: true, Tenant: f.Tenant, Consumer: f.Consumer, Limit: limit}); err != nil {
 		return err
 	}
-	if len(found.Keys)+len(v.jobs.Jobs) > 0 || v.jobs.TimedOut {
+	if len(found.Keys)+len(v.jobs.Jobs) > 0 {
 		return p.show(v)
+	} else if v.jobs.TimedOut {
+		return errJobsUnknown
 	}
 	return p.showNothing(ctx, db, f, v, "no key begins with "+searched(f))
 }
