@@ -132,8 +132,11 @@ func (a *App[Tx]) add(p *part, mistakes ...error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if other := a.find(p.name); other != nil {
-		mistakes = append(mistakes, fmt.Errorf("the name belongs to an earlier %s, so one handler would take the other's keys and parked messages; "+
-			"to share it, see AlsoConsume and Middleware", other.kind))
+		advice := "to share it, see AlsoConsume and Middleware"
+		if p.kind == kindJob || p.kind == kindSchedule {
+			advice = "choose another name"
+		}
+		mistakes = append(mistakes, fmt.Errorf("the name belongs to an earlier %s, so one handler would take the other's keys and parked messages; %s", other.kind, advice))
 	}
 	a.note(p.String(), mistakes...)
 	if a.fail != nil {

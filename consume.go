@@ -101,6 +101,8 @@ func (a *App[Tx]) consuming(p *part, open Opener) func(ctx context.Context) erro
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return nil // The stop has interrupted the wait for the broker.
+		case err != nil && p.kind == kindSchedule: // Its source is internal, so the error is that of the schedule's start.
+			return err
 		case err != nil:
 			return fmt.Errorf("open the source: %w", err)
 		case primitives.IsNil(source):

@@ -23,7 +23,7 @@ func (c *clock) advance(micros int64) { c.micros.Add(micros) }
 // until returns how far Advance has to go until t. A time with a monotonic reading comes from time.Now, so it counts from the
 // real clock.
 func (c *clock) until(t time.Time) time.Duration {
-	if t != t.Round(0) { //nolint:staticcheck // QF1009: Equal would ignore the monotonic reading.
+	if t != t.Round(0) { // Equal would ignore the monotonic reading.
 		return time.Until(t)
 	}
 	return t.Sub(c.Now())

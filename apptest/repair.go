@@ -66,7 +66,7 @@ func (h *Harness) repair(consumer string, r *Repair) error {
 	defer stop(nil)
 	_, err = admin.RunRepair(runCtx, operations.RepairRunRequest{
 		ID: plan.ID, Resend: &driver.Resend{Destinations: r.Resend, SentNothing: r.SentNothing}, Timeout: h.timeout, Batch: 1,
-		Pace: func(context.Context, int) error { return h.settleRepair(&plan) },
+		Pace: func(context.Context, int) error { return h.settleRepair(&plan) }, //nolint:contextcheck // Each wait has the harness's own limit.
 		OnProgress: func() {
 			if err := h.settleRepair(&plan); err != nil {
 				stop(err)

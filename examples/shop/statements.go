@@ -25,7 +25,7 @@ func (d dialect) addStatements(app *ackafter.App[*sql.Tx]) {
 		if err != nil {
 			return err
 		}
-		defer rows.Close()
+		defer func() { _ = rows.Close() }()
 		var due []statement
 		for rows.Next() && err == nil {
 			due = append(due, statement{Day: slot.Format(time.DateOnly)})

@@ -250,7 +250,7 @@ func (d *RepairDraft) place(p *PlannedMessage) []byte {
 	if p.RanAt.IsZero() {
 		return fmt.Appendf(nil, "%012d", d.added)
 	}
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(p.RanAt.UnixMicro())), uint64(d.added))
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(p.RanAt.UnixMicro())), uint64(d.added)) //nolint:gosec // G115: neither is negative.
 }
 
 // KeptJobs returns the job that each of the keys keeps, in their order.

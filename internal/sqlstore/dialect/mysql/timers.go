@@ -17,11 +17,11 @@ import (
 // replaceOrRelease ends the INSERT of a timer. If another timer has the id and is due, that timer only loses its id. Otherwise it
 // is replaced. The later assignments see the result of the first.
 var replaceOrRelease = func() string {
-	sql := ` on duplicate key update timer_id = if(due_at <= {now}, null, timer_id)`
+	assignments := []string{`timer_id = if(due_at <= {now}, null, timer_id)`}
 	for name := range strings.FieldsSeq(`lane message_id headers body consumer message_key job_key created_at due_at`) {
-		sql += `, ` + name + ` = if(timer_id is null, ` + name + `, values(` + name + `))`
+		assignments = append(assignments, name+` = if(timer_id is null, `+name+`, values(`+name+`))`)
 	}
-	return sql
+	return ` on duplicate key update ` + strings.Join(assignments, ", ")
 }()
 
 // setTimer updates an existing timer by its primary key, and runs the upsert only if the snapshot has none. An upsert that
