@@ -304,5 +304,6 @@ func TestCitus(t *testing.T) {
 	pgtest.RunOnCitus(t, TestHandlers, TestMessageArrivesUnchanged, TestARowThatCommitsLateIsPublished, TestOrderSurvivesFaults,
 		TestRelaysShareTheWorkWithoutDuplicates, TestAnExpiredLeaseIsTakenOver, TestALostLeaseDeletesNothing,
 		TestARefusedMessageHoldsOnlyItsKey, TestARefusedMessageIsSentWhenTheCauseIsGone, TestAScheduledMessageWaitsAndHoldsNothing,
-		TestAMessageIsEitherCancelledOrSent, TestADueMessageOvertakesABacklog, TestScheduledMessagesAreOverdueOnlyWhenDue, TestAPausedDestinationWaits)
+		TestAMessageIsEitherCancelledOrSent, TestADueMessageOvertakesABacklog, TestScheduledMessagesAreOverdueOnlyWhenDue, TestAPausedDestinationWaits,
+		TestALongLaneDelaysNoOtherLane)
 }

@@ -99,7 +99,8 @@ func onSharedTables(t *testing.T) *terminal {
 	term.exec(`delete from inbox; delete from inbox_steps; delete from inbox_starts; delete from inbox_replays; delete from inbox_outbox`,
 		`delete from inbox_scheduled; delete from inbox_pauses; select setval('inbox_scheduled_id_seq', 1, false)`,
 		`truncate inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_marks, inbox_purges, inbox_rereads, inbox_outbox_leases, inbox_instances, inbox_actions restart identity`,
-		`truncate inbox_checkpoints, inbox_losses, inbox_notices, inbox_repairs, inbox_repair_keys, inbox_bindings, inbox_called_keys; drop table if exists totals, bookings`,
+		`truncate inbox_checkpoints, inbox_losses, inbox_notices, inbox_repairs, inbox_repair_keys, inbox_bindings, inbox_called_keys`,
+		`delete from inbox_schedules; drop table if exists totals, bookings`,
 		`insert into inbox_purges default values; select setval('inbox_outbox_id_seq', 1, false)`)
 	return &term
 }
@@ -123,6 +124,7 @@ func TestCitusCommands(t *testing.T) {
 		"unfinished request": TestUnfinishedRequest, "planned keys": TestPurgeSparesPlannedKeys,
 		"repair owes": TestFailedRepairChangesNothing, "repair and erasure": TestRepairAndErasure, "repair of skips": TestDocumentedRepairOfSkippedMessages,
 		"repair of jobs": TestRepairOfAKeyedJobNeedsNoSource, "corrected jobs": TestRepairOfAKeyedJobWithWrongArguments,
+		"timers": TestTimers, "schedules": TestSchedulesAreShownAndChecked,
 	} {
 		t.Run(name, test)
 	}

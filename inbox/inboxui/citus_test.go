@@ -25,5 +25,6 @@ func TestCitusDashboard(t *testing.T) {
 	t.Run("paging", TestPaging)
 	t.Run("bodies", TestBodies)
 	t.Run("retry and discard", TestRetryAndDiscard)
+	t.Run("jobs", TestJobsAndTimers)
 	t.Run("resolve", TestResolveCallOfRequest)
 }

@@ -51,6 +51,7 @@ var citusMacros = map[string]string{
 	"unsharded":       `(select * from ARG)`,
 	"lock-across":     ``,
 	"try-lock-across": ``,
+	"limit-across":    `limit ARG`,
 	"filter":          `(ARG)`,
 	"found-by":        ``,
 	"replan":          ``,

@@ -118,6 +118,8 @@ var macros = map[string]string{
 	// A LIMIT whose value the planner cannot see. If the planner expected fewer rows than the limit, it might read and
 	// sort all matching rows.
 	"limit": `limit (select (ARG)::bigint)`,
+	// The same for a query across all tenants of a table that Citus distributes. Citus rejects a subquery there.
+	"limit-across": `{limit ARG}`,
 	// Joins each row of a list with the row i of inbox, or p of inbox_parked, whose unique key is in the condition ARG.
 	// With a plain join, PostgreSQL may scan the whole table and look its rows up in the list.
 	"join-inbox":  `cross join lateral (select i.* from @inbox as i where ARG offset 0) as i`,

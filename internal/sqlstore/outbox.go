@@ -292,11 +292,7 @@ func (s *Store) ScanOutbox(ctx context.Context, destination string, limit int, p
 // SweepOutbox implements [driver.OutboxQueue].
 func (s *Store) SweepOutbox(ctx context.Context, destination string, afterID int64, limit int) ([]driver.OutboxEntry, error) {
 	return call(ctx, s, "sweep the outbox", func(ctx context.Context) ([]driver.OutboxEntry, error) {
-		limited := `{limit $3}`
-		if s.Sharded() { // That macro is a subquery, which Citus rejects in a query on all shards.
-			limited = `limit $3`
-		}
-		return Query(ctx, s.readByIndex, statement(`select o.id, o.lane `+queuedRows+`$1 and o.id > $2 order by o.id `+limited, destination, afterID, limit),
+		return Query(ctx, s.readByIndex, statement(`select o.id, o.lane `+queuedRows+`$1 and o.id > $2 order by o.id {limit-across $3}`, destination, afterID, limit),
 			func(e *driver.OutboxEntry) []any { return []any{&e.ID, &e.Lane} })
 	})
 }

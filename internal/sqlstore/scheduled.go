@@ -161,7 +161,7 @@ where o.destination > $1 order by o.destination, o.due_at, o.id limit 1`
 	// countScheduled counts up to $2 rows of destination $1. Its ORDER BY matches the index. Without it, PostgreSQL may
 	// search the whole table for a destination's rows.
 	countScheduled = `select count(*) from (select o.due_at from @inbox_scheduled as o {indexed-by inbox_scheduled_due}
-where o.destination = $1 order by o.due_at {limit $2}) as some_rows`
+where o.destination = $1 order by o.due_at {limit-across $2}) as some_rows`
 )
 
 // CountScheduled implements [driver.OutboxQueue]. It skips from one destination to the next in the index, and counts up
