@@ -18,7 +18,7 @@ import (
 // BenchmarkEventList stores webhook events in one request. ratio compares its rate with that of a request for each event, and
 // ratio-4 with four clients that send those at once. tenfold is how much longer a request of ten times the events takes.
 func BenchmarkEventList(b *testing.B) {
-	onEachDriver(b, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
+	onEachDriver(b, everydayDrivers, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
 		service := d.open(b, d.newShop(b, server), dial)
 		single, list := service.startEventList(b)
 		passes := []struct {

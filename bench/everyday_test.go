@@ -23,7 +23,7 @@ const (
 
 // BenchmarkEveryday compares each kind of traffic on each driver with a hand-written inbox on the same driver.
 func BenchmarkEveryday(b *testing.B) {
-	for _, d := range append(slices.Clip(everydayDrivers), behindPgBouncer) {
+	for _, d := range append(slices.Clip(everydayDrivers), queuedOnPgx, outboxOnPgx, behindPgBouncer) {
 		b.Run(d.name, func(b *testing.B) {
 			server := pgtest.URL(b, envPostgres)
 			if d.isMySQL {
@@ -50,8 +50,8 @@ func compareCell(b *testing.B, d everydayDriver, shops [2]shop, kind traffic, rt
 		dial = farnet.Dialer(rtt)
 	}
 	passes := [2]func(events int) []float64{
-		d.open(b, shops[0], dial).start(b, kind, !*largeFlag),
-		d.open(b, shops[1], dial).start(b, kind, false),
+		d.serve(b, shops[0], dial).start(b, kind, !*largeFlag),
+		d.serve(b, shops[1], dial).start(b, kind, false),
 	}
 	const warmUp = 100
 	passes[0](warmUp)
@@ -98,8 +98,10 @@ func TestEverydayRoundTrips(t *testing.T) {
 		"stdlib":   {1, 1, 2, 2, 2, 3},
 		"pq":       {1, 1, 2, 2, 2, 4},
 		"MySQL":    {1, 1, 2, 2, 2, 2},
+		"queued":   {1, 1, 2, 2, 2, 2},
+		"outbox":   {1, 1, 2, 2, 2, 2},
 	}
-	for _, d := range everydayDrivers {
+	for _, d := range append(slices.Clip(everydayDrivers), queuedOnPgx, outboxOnPgx) {
 		t.Run(d.name, func(t *testing.T) {
 			server := pgtest.URL(t, pgtest.Postgres)
 			if d.isMySQL {
@@ -109,7 +111,7 @@ func TestEverydayRoundTrips(t *testing.T) {
 			for i, kind := range allTraffic {
 				t.Run(string(kind), func(t *testing.T) {
 					var counter turnCounter
-					service := d.open(t, s, counter.dial)
+					service := d.serve(t, s, counter.dial)
 					service.setCallers(1) // With several, a message of the fed source would sometimes wait.
 					service.start(t, kind, false)(200)
 					if got := counter.median() - d.handlerTurns; got != want[d.name][i] {

@@ -38,6 +38,7 @@ type dialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 type everydayDriver struct {
 	name         string
 	isMySQL      bool
+	writes       writes
 	handlerTurns int // the round trips of a statement with arguments
 	newShop      func(tb testing.TB, server string) shop
 	open         func(testing.TB, shop, dialFunc) anyService
@@ -48,6 +49,19 @@ var everydayDrivers = []everydayDriver{
 	{name: "stdlib", handlerTurns: 1, newShop: postgresShop, open: openStdlib},
 	{name: "pq", handlerTurns: 2, newShop: postgresShop, open: openPQ},
 	{name: "MySQL", handlerTurns: 1, newShop: mysqlShop, open: openMySQL, isMySQL: true},
+}
+
+// inboxpgx sends the last write of these handlers with COMMIT.
+var (
+	queuedOnPgx = everydayDriver{name: "queued", writes: queuedInsert, newShop: postgresShop, open: openPgx}
+	outboxOnPgx = everydayDriver{name: "outbox", writes: withOutbox, handlerTurns: 1, newShop: postgresShop, open: openPgx}
+)
+
+// serve returns the driver's service on a shop.
+func (d everydayDriver) serve(tb testing.TB, s shop, dial dialFunc) anyService {
+	service := d.open(tb, s, dial)
+	service.setWrites(d.writes)
+	return service
 }
 
 var behindPgBouncer = everydayDriver{name: "PgBouncer", handlerTurns: 1, newShop: pooledShop, open: openPgx}
@@ -66,7 +80,8 @@ func postgresShop(tb testing.TB, server string) shop {
 	d, err := makeDatabase(ctx, server, "ackafter_bench_"+randomName())
 	require(tb, err)
 	tb.Cleanup(func() { d.drop(ctx) })
-	_, err = d.admin.Exec(ctx, "alter table processed_messages add result bytea")
+	_, err = d.admin.Exec(ctx, `alter table processed_messages add result bytea;
+create table sent_events (id bigint generated always as identity primary key, destination text, message_id text, body bytea, created_at timestamptz default now())`)
 	require(tb, err)
 	return shop{
 		address: d.url, book: insertBooking, claim: insertKey,
@@ -148,7 +163,7 @@ func openPgx(tb testing.TB, s shop, dial dialFunc) anyService {
 	store, err := inboxpgx.New(pool)
 	require(tb, err)
 	return &service[pgx.Tx]{
-		shop: s, store: store, river: newRiverQueue[pgx.Tx](riverpgxv5.New(pool)), callers: atOnce,
+		shop: s, store: store, river: newRiverQueue[pgx.Tx](riverpgxv5.New(pool)), callers: atOnce, queue: inboxpgx.Queue,
 		transact: func(ctx context.Context, fn func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, pool, fn) },
 		exec: func(ctx context.Context, tx pgx.Tx, query string, args ...any) error {
 			_, err := tx.Exec(ctx, query, args...)

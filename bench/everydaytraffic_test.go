@@ -27,6 +27,7 @@ import (
 	"github.com/ackafter/ackafter/integration_test/orders"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/outbox"
 	"github.com/ackafter/ackafter/webhook"
 )
 
@@ -48,6 +49,8 @@ const (
 	// bookingMark is an argument of the handler's statement, and of no other.
 	bookingMark   = "booked by the handler"
 	webhookSecret = "a secret"
+	// insertEvent is a hand-written outbox on PostgreSQL.
+	insertEvent = "insert into sent_events (destination, message_id, body) values ($1, $2, $3)"
 )
 
 // anyService is a service with any type of transaction.
@@ -55,6 +58,7 @@ type anyService interface {
 	// start returns a function that books new events. That returns their latencies in milliseconds, except for a backlog.
 	start(tb testing.TB, kind traffic, byHand bool) func(events int) []float64
 	setCallers(n int)
+	setWrites(w writes)
 	parkingService
 	jobService
 }
@@ -66,19 +70,53 @@ type service[Tx any] struct {
 	river    riverQueue[Tx]
 	callers  int
 	transact func(context.Context, func(Tx) error) error
-	exec     func(ctx context.Context, tx Tx, query string, args ...any) error
+	exec     execFunc[Tx]
+	// queue is like exec, but lets the store hold the write back. It is nil if the driver cannot do that.
+	queue  execFunc[Tx]
+	writes writes
 }
+
+type execFunc[Tx any] func(ctx context.Context, tx Tx, query string, args ...any) error
+
+// writes is what the handler does.
+type writes string
+
+const (
+	plainInsert  writes = ""
+	queuedInsert writes = "queued"
+	// withOutbox inserts plainly, and adds an outbox message. By hand, that is a second insert. No relay runs on either side.
+	withOutbox writes = "outbox"
+)
 
 // deliverFunc returns when a message is booked.
 type deliverFunc func(context.Context, *broker.Message) error
 
 func (s *service[Tx]) setCallers(n int) { s.callers = n }
 
+func (s *service[Tx]) setWrites(w writes) { s.writes = w }
+
+// newBooker returns the work of ackafter's handlers.
+func (s *service[Tx]) newBooker(tb testing.TB) func(ctx context.Context, tx Tx, body []byte) error {
+	switch s.writes {
+	case queuedInsert:
+		return func(ctx context.Context, tx Tx, body []byte) error { return s.bookWith(ctx, tx, s.queue, body) }
+	case withOutbox:
+		box, err := outbox.New(s.store, &outbox.Config{Logger: silent})
+		require(tb, err)
+		return func(ctx context.Context, tx Tx, body []byte) error {
+			return errors.Join(s.bookBody(ctx, tx, body), box.Add(ctx, tx, outbox.Message{Destination: "events", Body: body}))
+		}
+	default:
+		return s.bookBody
+	}
+}
+
 func (s *service[Tx]) start(tb testing.TB, kind traffic, byHand bool) func(int) []float64 {
 	if byHand {
 		return s.callAtOnce(tb, s.handWritten(tb, kind))
 	}
-	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error { return s.bookBody(ctx, tx, m.Body) }
+	book := s.newBooker(tb)
+	handler := func(ctx context.Context, tx Tx, m *inbox.Message) error { return book(ctx, tx, m.Body) }
 	if kind == processed {
 		return s.callAtOnce(tb, s.process(tb, handler))
 	}
@@ -91,7 +129,10 @@ func (s *service[Tx]) start(tb testing.TB, kind traffic, byHand bool) func(int) 
 	}
 	switch kind {
 	case requests:
-		return s.callAtOnce(tb, overHTTP(tb, app.Idempotent("api", ackafter.SharedKeys, s.bookRequest, nil)))
+		return s.callAtOnce(tb, overHTTP(tb, app.Idempotent("api", ackafter.SharedKeys, func(w http.ResponseWriter, r *http.Request, tx Tx) {
+			body, _ := io.ReadAll(r.Body) // A part of it is no JSON.
+			answerBooking(w, r, book(r.Context(), tx, body))
+		}, nil)))
 	case noBacklog:
 		source, deliver := newFeed()
 		consume(source)
@@ -122,11 +163,15 @@ func (s *service[Tx]) process(tb testing.TB, handler inbox.Handler[Tx]) deliverF
 }
 
 func (s *service[Tx]) bookBody(ctx context.Context, tx Tx, body []byte) error {
+	return s.bookWith(ctx, tx, s.exec, body)
+}
+
+func (s *service[Tx]) bookWith(ctx context.Context, tx Tx, exec execFunc[Tx], body []byte) error {
 	var e orders.Event
 	if err := json.Unmarshal(body, &e); err != nil {
 		return err
 	}
-	return s.exec(ctx, tx, s.book, e.OrderID, bookingMark, e.Amount, e.Customer)
+	return exec(ctx, tx, s.book, e.OrderID, bookingMark, e.Amount, e.Customer)
 }
 
 // handWritten sends what a hand-written inbox sends for a new key.
@@ -134,6 +179,9 @@ func (s *service[Tx]) handWritten(tb testing.TB, kind traffic) deliverFunc {
 	deliver := func(ctx context.Context, m *broker.Message) error {
 		return s.transact(ctx, func(tx Tx) error {
 			err := errors.Join(s.exec(ctx, tx, s.claim, consumerName, m.ID), s.bookBody(ctx, tx, m.Body))
+			if err == nil && s.writes == withOutbox {
+				err = s.exec(ctx, tx, insertEvent, "events", m.ID, m.Body)
+			}
 			if err != nil || kind != requests {
 				return err
 			}
@@ -151,11 +199,6 @@ func (s *service[Tx]) handWritten(tb testing.TB, kind traffic) deliverFunc {
 		}
 		answerBooking(w, r, deliver(r.Context(), &broker.Message{ID: r.Header.Get(idempotency.HeaderKey), Body: body}))
 	}))
-}
-
-func (s *service[Tx]) bookRequest(w http.ResponseWriter, r *http.Request, tx Tx) {
-	body, _ := io.ReadAll(r.Body) // A part of it is no JSON.
-	answerBooking(w, r, s.bookBody(r.Context(), tx, body))
 }
 
 func (s *service[Tx]) callAtOnce(tb testing.TB, deliver deliverFunc) func(int) []float64 {

@@ -36,14 +36,18 @@ type jobQueue struct {
 
 func (s *service[Tx]) newJobs(tb testing.TB, onRiver bool) *jobQueue {
 	q := &jobQueue{}
+	book := s.bookBody
+	if !onRiver {
+		book = s.newBooker(tb)
+	}
 	handle := func(ctx context.Context, tx Tx, body []byte) error {
 		q.started.Store(new(time.Now()))
 		defer q.left.Add(-1)
-		return s.bookBody(ctx, tx, body)
+		return book(ctx, tx, body)
 	}
 	var add func(ctx context.Context, tx Tx, id string, body []byte, delay time.Duration) error
 	if onRiver {
-		client := s.newRiver(tb, handle)
+		client := s.newRiver(tb, atOnce, handle)
 		add = func(ctx context.Context, tx Tx, id string, body []byte, delay time.Duration) error {
 			var options river.InsertOpts
 			if delay > 0 {
@@ -137,7 +141,7 @@ func (q *jobQueue) latency(tb testing.TB, delay time.Duration) float64 {
 
 // BenchmarkJobs compares jobs with River's, beside timers that are due tomorrow. Only one of the two runs at a time.
 func BenchmarkJobs(b *testing.B) {
-	onEachDriver(b, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
+	onEachDriver(b, append(slices.Clip(everydayDrivers), queuedOnPgx), func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
 		if d.isMySQL {
 			b.Skip("River has no driver for MySQL")
 		}
@@ -147,7 +151,7 @@ func BenchmarkJobs(b *testing.B) {
 				var queues [2]*jobQueue
 				for i, s := range shops {
 					d.open(b, s, new(net.Dialer).DialContext).newJobs(b, i == 0).commit(timers, 24*time.Hour)
-					queues[i] = d.open(b, s, dial).newJobs(b, i == 0)
+					queues[i] = d.serve(b, s, dial).newJobs(b, i == 0)
 				}
 				for _, pass := range []struct {
 					name string

@@ -23,7 +23,7 @@ var oldSnapshot = flag.Bool("snapshot", false, "BenchmarkStoreFirst keeps a snap
 // BenchmarkStoreFirst compares webhooks with StoreFirst with unique jobs of River. Both start on new tables.
 // River has no driver for MySQL, so there the base is a webhook without StoreFirst.
 func BenchmarkStoreFirst(b *testing.B) {
-	onEachDriver(b, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
+	onEachDriver(b, everydayDrivers, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
 		shops := [2]shop{d.newShop(b, server), d.newShop(b, server)}
 		var passes [2]func(events int) []float64
 		if d.isMySQL {
@@ -44,7 +44,7 @@ func BenchmarkStoreFirst(b *testing.B) {
 
 // BenchmarkParkedBacklog compares a backlog of parked rows with the same messages from a source.
 func BenchmarkParkedBacklog(b *testing.B) {
-	onEachDriver(b, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
+	onEachDriver(b, everydayDrivers, func(b *testing.B, d everydayDriver, server string, dial dialFunc) {
 		for _, lanes := range []int{0, 1000, 1} {
 			b.Run("lanes="+strconv.Itoa(lanes), func(b *testing.B) {
 				shops := [2]shop{d.newShop(b, server), d.newShop(b, server)}
@@ -64,8 +64,8 @@ func BenchmarkParkedBacklog(b *testing.B) {
 	})
 }
 
-func onEachDriver(b *testing.B, cell func(b *testing.B, d everydayDriver, server string, dial dialFunc)) {
-	for _, d := range everydayDrivers {
+func onEachDriver(b *testing.B, drivers []everydayDriver, cell func(b *testing.B, d everydayDriver, server string, dial dialFunc)) {
+	for _, d := range drivers {
 		b.Run(d.name, func(b *testing.B) {
 			server := pgtest.URL(b, envPostgres)
 			if d.isMySQL {

@@ -12,6 +12,7 @@ import (
 	"github.com/riverqueue/river"
 	"github.com/riverqueue/river/riverdriver"
 	"github.com/riverqueue/river/rivermigrate"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
@@ -82,14 +83,19 @@ func newRiverQueue[Tx any, Driver riverdriver.Driver[Tx]](d Driver) riverQueue[T
 	return riverQueue[Tx]{d, river.JobCompleteTx[Driver, Tx, riverEvent]}
 }
 
-// newRiver returns a client that completes each job in the transaction of its handler.
-func (s *service[Tx]) newRiver(tb testing.TB, handle func(ctx context.Context, tx Tx, body []byte) error) *river.Client[Tx] {
+// newRiver returns a client that completes each job in the transaction of its handler. It runs up to so many transactions at once.
+func (s *service[Tx]) newRiver(tb testing.TB, transactions int64, handle func(ctx context.Context, tx Tx, body []byte) error) *river.Client[Tx] {
 	migrator, err := rivermigrate.New(s.river.driver, &rivermigrate.Config{Logger: silent})
 	require(tb, err)
 	_, err = migrator.Migrate(tb.Context(), rivermigrate.DirectionUp, nil)
 	require(tb, err)
 	workers := river.NewWorkers()
+	open := semaphore.NewWeighted(transactions) // Fewer workers would instead leave River waiting for its fetches.
 	river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, job *river.Job[riverEvent]) error {
+		if err := open.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer open.Release(1)
 		return s.transact(ctx, func(tx Tx) error {
 			if err := handle(ctx, tx, []byte(job.Args.Body)); err != nil {
 				return err
@@ -98,7 +104,7 @@ func (s *service[Tx]) newRiver(tb testing.TB, handle func(ctx context.Context, t
 			return err
 		})
 	}))
-	// With its default intervals, River would run at most 1,000 jobs a second. The pool limits the workers.
+	// With its default intervals, River would run at most 1,000 jobs a second.
 	client, err := river.NewClient(s.river.driver, &river.Config{
 		Workers: workers, Queues: map[string]river.QueueConfig{river.QueueDefault: {MaxWorkers: 100}},
 		FetchCooldown: 5 * time.Millisecond, FetchPollInterval: 20 * time.Millisecond, Logger: silent,
@@ -109,7 +115,7 @@ func (s *service[Tx]) newRiver(tb testing.TB, handle func(ctx context.Context, t
 
 func (s *service[Tx]) startRiver(tb testing.TB) func(int) []float64 {
 	var left atomic.Int64
-	client := s.newRiver(tb, func(ctx context.Context, tx Tx, body []byte) error {
+	client := s.newRiver(tb, everydayPool, func(ctx context.Context, tx Tx, body []byte) error {
 		defer left.Add(-1)
 		return s.bookBody(ctx, tx, body)
 	})

@@ -36,7 +36,7 @@ type work[Tx any] struct {
 	rejected bool // the handler rejected the request before any call to another service
 
 	scope      handling.Scope             // lets helpers such as inboxsql's JoinedDB find tx in the context
-	bind       func()                     // lets the outbox find the request by tx
+	bind       func()                     // lets the outbox find the request by tx, and lets tx queue writes
 	registered handling.AfterCommitList   // collects the functions of inbox.AfterCommit
 	pending    []handling.AfterCommitFunc // the after-commit functions that the handler had registered when it returned
 
@@ -132,7 +132,10 @@ func (w *work[Tx]) run() {
 		Tenant: e.claim.Tenant, Consumer: e.claim.Consumer, MessageKey: e.claim.MessageKey, Headers: e.message.Headers,
 		After: &w.registered, Scope: &w.scope, Logger: w.middleware.cfg.Logger,
 	})
-	w.bind = func() { handling.Bind(ctx, w.tx) }
+	w.bind = func() {
+		handling.Bind(ctx, w.tx)
+		driver.AllowQueue(ctx, w.tx)
+	}
 	w.scope.Open = func(ctx context.Context) (any, error) { return w.open(ctx) }
 	defer func() { _ = w.scope.End() }() // settle reports the error.
 	defer func() { w.pending = w.registered.Close(&e.after) }()

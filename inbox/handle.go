@@ -44,7 +44,7 @@ func (tx *transaction) handle(ctx context.Context, group []*task) error {
 	tx.beginRerun(group[0], messages[0], from.Run)
 	handlerCtx, ended := tx.engine.report.onHandle(handlerCtx, messages)
 	var rolledBack error // why the run was rolled back, for the OnHandle hooks
-	defer func() { ended.call(rolledBack) }()
+	defer func() { tx.endRun(ended, rolledBack) }()
 
 	// A caller of Process can observe the run, and the handler's reads of request values, through its context. Without
 	// such an observer, StartWatch and WatchRequestValues do nothing.
@@ -54,6 +54,7 @@ func (tx *transaction) handle(ctx context.Context, group []*task) error {
 	if tx.shared == nil {
 		handlerCtx = handling.WatchRequestValues(handlerCtx)
 	}
+	tx.allowQueue(handlerCtx, handlerTx)
 	run := tx.invoke(tx.engine.policy.withVerdict(handlerCtx, group[0], messages), handlerTx, messages)
 	// pending has the AfterCommit functions that count only if this run is kept. Scope.End returns any error that has
 	// to fail the run even if the handler has ignored it, such as a use of the wrong transaction.
@@ -89,7 +90,10 @@ func (tx *transaction) handle(ctx context.Context, group []*task) error {
 	group[0].prove(proof)
 	grace.Stop()
 	tx.noteTxUse(ctx, messages[0], run)
-	switch {
+	switch write, isOfWrite := errors.AsType[*driver.QueuedWriteError](err); {
+	case isOfWrite:
+		rolledBack = write
+		return tx.queuedWriteFailed(handlerRun{err: write, cause: run.cause})
 	case errors.Is(err, ErrYielded): // The store reports a lock timeout even if the handler replaced the error.
 		rolledBack = err
 		tx.event.Yielded = true

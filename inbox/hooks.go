@@ -32,7 +32,8 @@ type OnHandle interface {
 	// err is nil if the handler succeeded or returned Skip; the transaction can still fail, and
 	// the message then runs again. Otherwise err says why the run was rolled back: the handler's
 	// error, a *PanicError, ErrHandlerTimeout, ErrSwallowed, ErrYielded, or a stop. OnRetry and
-	// OnOutcome say whether it used an attempt. An abandoned handler may still be running.
+	// OnOutcome say whether it used an attempt. An abandoned handler may still be running. A run
+	// with queued writes (see inboxpgx.Queue) ends when the database has responded to them.
 	OnHandle(ctx context.Context, e HandleEvent) (run context.Context, ended func(err error))
 }
 

@@ -34,6 +34,7 @@ type transaction struct {
 	batch     batchState
 	event     BatchEvent
 	after     handling.AfterCommitWork
+	queued    queuedWrites
 	isGivenUp bool // a repair's handler has not succeeded, so the transaction is rolled back instead of committed
 }
 
@@ -134,6 +135,9 @@ func (tx *transaction) execute(ctx context.Context) error {
 
 	err = tx.commit(ctx)
 	tx.event.Commit = time.Since(commitStart)
+	if failed := tx.endQueuedRun(ctx, err); failed != nil {
+		return failed
+	}
 	tx.resolveAfterCommit(ctx, err)
 	if err != nil {
 		// Without a confirmed commit nothing is acked, so the messages run again. If the COMMIT has succeeded after all,

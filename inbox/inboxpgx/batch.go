@@ -1,6 +1,7 @@
 package inboxpgx
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +27,8 @@ type batch struct {
 	ledger    sqlstore.Ledger
 	pooled    pooledConn
 	savepoint savepoint
-	tx        pgx.Tx // only for large objects; nil until a handler asks for them
+	queued    writeQueue // the writes of a successful run that go with COMMIT
+	tx        pgx.Tx     // only for large objects; nil until a handler asks for them
 
 	claimUndone bool // a single message's run was rolled back together with its claim
 	holdsWork   bool // a successful run has sent statements, so the transaction holds its locks
@@ -127,7 +129,7 @@ func (b *batch) Start(ctx context.Context, i int) (pgx.Tx, error) {
 }
 
 func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
-	if err := b.enter(b.ledger.CheckStart(i)); err != nil {
+	if err := b.enter(cmp.Or(b.ledger.CheckStart(i), b.checkNothingQueued())); err != nil {
 		return nil, err
 	}
 	if err := b.reclaim(ctx); err != nil {
@@ -149,6 +151,14 @@ func (b *batch) start(ctx context.Context, i int) (pgx.Tx, error) {
 	b.ledger.StartRun(i)
 	b.leave(running, run)
 	return run, nil
+}
+
+// checkNothingQueued rejects a call whose statements would overtake the writes that wait for COMMIT.
+func (b *batch) checkNothingQueued() error {
+	if len(b.queued.writes) > 0 {
+		return errors.New("a run has queued writes, so only Commit or Abort may follow")
+	}
+	return nil
 }
 
 // Finish implements driver.Batch.
@@ -181,7 +191,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	}
 	defer b.leave(idle, nil)
 	b.ledger.EndRun()
-	b.txUsed = b.txUsed || run.touched()
+	b.txUsed = b.txUsed || run.touched() || run.HasQueued()
 	if err := b.endRun(ctx, run, ok); errors.Is(err, driver.ErrYielded) || errors.Is(err, driver.ErrSwallowed) {
 		return err
 	} else if err != nil {
@@ -195,6 +205,7 @@ func (b *batch) finish(ctx context.Context, i int, ok bool, result []byte) error
 	b.holdsWork = b.holdsWork || keptWork
 	b.deallocated = b.deallocated || run.deallocates.Load()
 	if ok {
+		b.queued = run.queue
 		b.ledger.Keep(i, result)
 	}
 	return nil
@@ -229,6 +240,8 @@ func (b *batch) endRun(ctx context.Context, run *handlerTx, ok bool) (err error)
 	pg := b.conn.PgConn()
 	sp := &b.savepoint
 	switch {
+	case run.queue.failure != nil:
+		return run.queue.failure
 	case sp.err != nil: // The savepoint could not be set.
 		return sp.err
 	case b.conn.IsClosed():
@@ -329,29 +342,32 @@ func (b *batch) send(ctx context.Context, q *roundTrip) *reader {
 		data[preparedKey] = prepared
 	}
 	isNew := b.store.describes // In that query mode, pgx treats every statement as new.
-	for _, query := range q.QueuedQueries {
+	for _, query := range q.QueuedQueries[q.ofHandler:] {
 		isNew = isNew || !prepared[query.SQL]
 		prepared[query.SQL] = true
 	}
 	if !isNew {
 		return q.send(ctx, b.conn)
 	}
-	if err := b.store.execUnprepared(ctx, b.conn, pgsql.UseSessionByIndex); err != nil {
+	if err := b.store.execUnprepared(ctx, b.conn, pgsql.SuspendHandler); err != nil {
 		if sqlstate.Is(err, pgsql.StateReplaced) {
 			err = fmt.Errorf("%w: %w", driver.ErrTxEnded, err)
 		}
 		return &reader{results: pgx.FailedBatchResults(&q.Batch, &unsentError{err})}
 	}
 	// The statements of q expect to start under the handler's settings, so switch back once pgx has prepared them.
-	q.insert(0, sqlUseHandler)
+	q.insert(0, pgsql.ResumeHandler)
 	r := q.send(ctx, b.conn)
 	r.exec()
 	return r
 }
 
-// forgetPrepared clears the set under preparedKey. Call it after a failed round trip,
+// forgetPrepared clears the set under preparedKey, and the descriptions of bind.go. Call it after a failed round trip,
 // because pgx then prepares its statements again.
-func forgetPrepared(conn *pgx.Conn) { delete(conn.PgConn().CustomData(), preparedKey) }
+func forgetPrepared(conn *pgx.Conn) {
+	delete(conn.PgConn().CustomData(), preparedKey)
+	forgetDescriptions(conn)
+}
 
 // closeReader closes the reader of send.
 func (b *batch) closeReader(r *reader) error {

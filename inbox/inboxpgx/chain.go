@@ -27,10 +27,13 @@ func (b *batch) CommitAndBegin(ctx context.Context, o driver.BeginOptions, claim
 	if next == nil || b.enter(b.ledger.CheckIdle()) != nil {
 		return nil, b.Commit(ctx)
 	}
+	ctx, cancel := b.queued.extend(ctx)
+	defer cancel()
 	q := b.commitStatements(sqlChain)
-	n := q.Len()
+	n := q.Len() - q.ofHandler
 	next.queueSingle(q)
 	r := b.send(ctx, q)
+	b.queued.readForCommit(r)
 	tag := r.execs(n)
 	commitErr := r.err
 	next.readSingle(r)

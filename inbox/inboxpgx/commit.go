@@ -39,6 +39,8 @@ func (b *batch) commit(ctx context.Context) error {
 		}
 		return nil
 	}
+	ctx, cancel := b.queued.extend(ctx)
+	defer cancel()
 	tag, err := b.sendEnd(ctx)
 	if b.end() {
 		releaseConn(ctx, b.pooled)
@@ -73,15 +75,16 @@ func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 		tag, err := b.conn.Exec(ctx, strings.Join(texts(&q.Batch), ";\n"))
 		return tag, wrapIfConnLost(b.conn, err)
 	}
-	n := q.Len()
+	n := q.Len() - q.ofHandler
 	r := b.send(ctx, q)
+	b.queued.readForCommit(r)
 	tag := r.execs(n)
 	return tag, b.closeReader(r)
 }
 
 // commitStatements returns the statements that end the transaction, with commit as the last. In order, they:
 //
-//  1. Release the savepoint.
+//  1. Make the handler's queued writes, or release the savepoint. A transaction never has both.
 //  2. If a handler's lock waits were limited, set the somewhat longer limit for the commit.
 //  3. Make the store's last writes, under the session's role. Afterwards the handler's role is restored, for its
 //     deferred triggers.
@@ -89,6 +92,7 @@ func (b *batch) sendEnd(ctx context.Context) (pgconn.CommandTag, error) {
 //  5. If lock waits are limited, make COMMIT fail if a deferred trigger may have hidden a lock timeout.
 func (b *batch) commitStatements(commit string) *roundTrip {
 	q := &roundTrip{}
+	b.queued.queueForCommit(q)
 	b.savepoint.queueRelease(q)
 	if b.savepoint.limitsWaits {
 		q.Queue(b.store.sql.LimitLockWaits(sqlstore.CommitLockTimeout))
@@ -98,7 +102,7 @@ func (b *batch) commitStatements(commit string) *roundTrip {
 	if q.Len() > n || b.sealed {
 		q.insert(n, pgsql.UseSessionByIndex)
 		q.Queue(sqlUseHandlerForCommit)
-	} else {
+	} else if q.ofHandler == 0 { // Otherwise the statement after the queued writes has done that.
 		q.Queue(sqlBeforeCommit)
 	}
 	if b.savepoint.limitsWaits {
@@ -162,12 +166,11 @@ func (b *batch) queueOutcomes(q *roundTrip, plan *sqlstore.Plan) {
 // notCommitted reports whether COMMIT certainly failed: it was not sent, or the server responded with
 // an ERROR. A FATAL error proves nothing, because it can follow the commit.
 func notCommitted(err error) bool {
-	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
-		severity := pg.SeverityUnlocalized
-		if severity == "" {
-			severity = pg.Severity
-		}
-		return severity == "ERROR"
+	if _, isOfWrite := errors.AsType[*driver.QueuedWriteError](err); isOfWrite {
+		return true
+	}
+	if _, isOfServer := errors.AsType[*pgconn.PgError](err); isOfServer {
+		return isRejection(err)
 	}
 	var early pgx.ErrPreprocessingBatch
 	var unsent *unsentError

@@ -39,6 +39,8 @@
 // its connection for up to a second. That needs a spare connection in the pool, and a pool without acquire or release
 // hooks.
 //
+// A write takes no round trip of its own if the handler passes it to [Queue]. A pgx tracer sees it in a pgx.Batch.
+//
 // In a batch, the store sends each savepoint together with the handler's first statement, if that statement is a Query,
 // or an Exec with arguments, and has succeeded on the connection before. A pgx tracer sees the two as a pgx.Batch.
 // Before any other statement, the savepoint takes its own round trip.

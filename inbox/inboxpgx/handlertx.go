@@ -1,12 +1,14 @@
 package inboxpgx
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -42,6 +44,7 @@ type handlerTx struct {
 	refused   *driver.StatementError // the first statement that the store did not send
 	nested    int                    // counts the nested transactions, to name their savepoints
 	locks     pgsql.LockWatch        // times each statement; see yields
+	queue     writeQueue             // see queue.go
 }
 
 var _ pgx.Tx = (*handlerTx)(nil)
@@ -97,6 +100,9 @@ func (r *handlerTx) leave(sql string, err error) error {
 // transaction. The caller holds r.mu.
 func (r *handlerTx) note(sql string, err error) error {
 	r.used = true
+	if err != nil {
+		forgetDescriptions(r.conn)
+	}
 	pg := r.conn.PgConn()
 	r.locks.Received(err, !pg.IsBusy())
 	switch {
@@ -232,17 +238,23 @@ func (r *handlerTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.C
 	return r.exec(ctx, sql, args...)
 }
 
-// exec runs a statement that needs no further check by allow. If the run's savepoint is not set yet, it is sent in the
-// same round trip if possible (see piggyback.go), and otherwise before the statement.
-func (r *handlerTx) exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+// exec runs a statement that needs no further check by allow.
+func (r *handlerTx) exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
 	if err := r.enterToSend(); err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	var tag pgconn.CommandTag
-	var err error
-	if len(args) > 0 && r.canPiggyback(sql, args) { // pgx runs texts without arguments in the simple protocol.
-		tag, err = r.execWithSavepoint(ctx, sql, args)
-	} else if err = r.savepoint.ensureFor(ctx, sql); err == nil {
+	var results pgx.BatchResults
+	if len(args) > 0 {
+		results, err = r.piggyback(ctx, sql, args)
+	} else { // pgx runs the text in the simple protocol.
+		err = r.before(ctx, sql)
+	}
+	switch {
+	case err != nil:
+	case results != nil:
+		tag, err = results.Exec()
+		err = cmp.Or(err, results.Close())
+	default:
 		tag, err = r.conn.Exec(ctx, sql, args...)
 	}
 	if err == nil {
@@ -264,10 +276,17 @@ func (r *handlerTx) Query(ctx context.Context, sql string, args ...any) (pgx.Row
 		return &rows{run: r, err: err}, err
 	}
 	out := &rows{run: r, sql: sql, args: args, own: true}
-	if r.canPiggyback(sql, args) {
-		out.in, out.results, err = r.queryWithSavepoint(ctx, sql, args)
-	} else if err = r.savepoint.ensureFor(ctx, sql); err == nil {
+	switch results, sendErr := r.piggyback(ctx, sql, args); {
+	case sendErr != nil:
+		err = sendErr
+	case results == nil:
 		out.in, err = r.conn.Query(ctx, sql, args...)
+	default:
+		if out.in, err = results.Query(); err == nil {
+			out.results = results
+		} else {
+			_ = results.Close() // Its error is that of the query.
+		}
 	}
 	if err == nil {
 		r.open = out
@@ -297,7 +316,7 @@ func (r *handlerTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	if err := r.enterToSend(); err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
-	if err := r.savepoint.ensureFor(ctx, texts(b)...); err != nil {
+	if err := r.before(ctx, texts(b)...); err != nil {
 		return pgx.FailedBatchResults(b, r.leave("", err))
 	}
 	out := newBatchResults(r, b)
@@ -320,7 +339,7 @@ func (r *handlerTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 		return 0, err
 	}
 	var n int64
-	err := r.savepoint.ensureFor(ctx, sql)
+	err := r.before(ctx, sql)
 	if err == nil {
 		n, err = r.conn.CopyFrom(ctx, table, columns, source)
 	}
@@ -336,7 +355,7 @@ func (r *handlerTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 		return nil, err
 	}
 	var d *pgconn.StatementDescription
-	err := r.savepoint.ensureFor(ctx, sql)
+	err := r.before(ctx, sql)
 	if err == nil {
 		d, err = r.conn.Prepare(ctx, name, sql)
 	}
@@ -381,21 +400,22 @@ func closedTx() pgx.Tx {
 	return pgx.FailedBatchResults(b, errDead).Tx()
 }
 
-// Conn implements pgx.Tx. The store cannot see what the handler sends on the result, so Conn first sets the run's
-// savepoint. It returns nil after the run, because another transaction may then use the connection.
+// Conn implements pgx.Tx. The store cannot see what the handler sends on the result, so Conn first sends the queued writes and
+// sets the run's savepoint. It returns nil after the run, because another transaction may then use the connection.
 func (r *handlerTx) Conn() *pgx.Conn {
 	if r.dead.Load() {
 		return nil
 	}
 	r.usedConn.Store(true)
 	if err := r.enter(); err == nil { // Otherwise a statement is running, so the savepoint is set.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), undoTimeout) // The context of Start may be canceled by now.
-		err := r.savepoint.ensure(ctx)
-		cancel()
-		if err != nil && r.savepoint.err == nil {
-			r.savepoint.err = err // The handler's next statements are unseen and have no savepoint.
+		defer r.mu.Unlock()
+		// The context of Start may be canceled by now.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), max(time.Until(r.queue.deadline), undoTimeout))
+		defer cancel()
+		_, queueErr := r.sendQueued(ctx, nil)
+		if err := cmp.Or(queueErr, r.savepoint.ensure(ctx)); err != nil && r.savepoint.err == nil {
+			r.savepoint.err = err // The handler's next statements are unseen, and cannot be undone alone.
 		}
-		r.mu.Unlock()
 	}
 	return r.conn
 }
@@ -414,7 +434,7 @@ func (r *handlerTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	r.nested++
 	name := "ackafter_nested_" + strconv.Itoa(r.nested)
 	sql := "savepoint " + name
-	err := r.savepoint.ensureFor(ctx, sql)
+	err := r.before(ctx, sql)
 	if err == nil {
 		_, err = r.conn.Exec(ctx, sql)
 	}

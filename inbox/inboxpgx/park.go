@@ -1,6 +1,7 @@
 package inboxpgx
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -24,7 +25,7 @@ func (b *batch) Park(ctx context.Context, i int, p driver.Parked) error {
 // park stores p in the parked table. i is the index of the message's entry, or negative if the message has no claim. A
 // message that has not run and has no lane is only queued here, and written with the commit.
 func (b *batch) park(ctx context.Context, i int, p driver.Parked) error {
-	if err := b.enter(b.ledger.CheckPark(i, &p)); err != nil {
+	if err := b.enter(cmp.Or(b.ledger.CheckPark(i, &p), b.checkNothingQueued())); err != nil {
 		return err
 	}
 	defer b.leave(idle, nil)

@@ -1,13 +1,11 @@
 package inboxpgx
 
 import (
-	"cmp"
 	"context"
 	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // This file sends the savepoint that precedes a handler together with the handler's first statement, which saves a
@@ -63,44 +61,30 @@ func (r *handlerTx) rememberStatement(sql string, args []any) {
 	known[sql] = types
 }
 
-// canPiggyback reports whether the run still needs its savepoint, and the savepoint can be sent with this statement.
-func (r *handlerTx) canPiggyback(sql string, args []any) bool {
-	if !r.savepoint.due() || r.savepoint.err != nil || r.conn.PgConn().IsBusy() || r.batch.store.describes {
-		return false
+// piggyback sends what must precede a handler's statement: the queued writes, or the run's savepoint. If it can, it sends the
+// statement in the same round trip, and returns the results, which the caller must read and close. The caller holds r.mu.
+func (r *handlerTx) piggyback(ctx context.Context, sql string, args []any) (pgx.BatchResults, error) {
+	if r.canCarrySavepoint(sql, args) {
+		return r.savepoint.sendWith(ctx, sql, args)
 	}
-	if len(args) > 0 { // A first argument of these types is an option of pgx, not a value.
-		switch args[0].(type) {
-		case pgx.QueryExecMode, pgx.QueryResultFormats, pgx.QueryResultFormatsByOID, pgx.QueryRewriter:
-			return false
+	if r.HasQueued() && ctx.Err() == nil {
+		next, err := bind(ctx, r.conn, sql, args)
+		if err != nil {
+			return nil, err
+		} else if next != nil {
+			return r.sendQueued(ctx, &next.statement)
 		}
+	}
+	return nil, r.before(ctx, sql)
+}
+
+// canCarrySavepoint reports whether the run still needs its savepoint, and the savepoint can be sent with this statement.
+func (r *handlerTx) canCarrySavepoint(sql string, args []any) bool {
+	if !r.savepoint.due() || r.savepoint.err != nil || r.conn.PgConn().IsBusy() || r.batch.store.describes || len(args) > 0 && isOption(args[0]) {
+		return false
 	}
 	known, _ := r.conn.PgConn().CustomData()[knownKey].(knownStatements)
 	return known.has(sql, args)
-}
-
-// execWithSavepoint sends the savepoint and the handler's Exec in one round trip.
-func (r *handlerTx) execWithSavepoint(ctx context.Context, sql string, args []any) (pgconn.CommandTag, error) {
-	results, err := r.savepoint.sendWith(ctx, sql, args)
-	if err != nil {
-		return pgconn.CommandTag{}, err
-	}
-	tag, err := results.Exec()
-	return tag, cmp.Or(err, results.Close())
-}
-
-// queryWithSavepoint sends the savepoint and the handler's Query in one round trip. The caller must close the batch
-// results together with the rows.
-func (r *handlerTx) queryWithSavepoint(ctx context.Context, sql string, args []any) (pgx.Rows, pgx.BatchResults, error) {
-	results, err := r.savepoint.sendWith(ctx, sql, args)
-	if err != nil {
-		return nil, nil, err
-	}
-	in, err := results.Query()
-	if err != nil {
-		_ = results.Close()
-		return in, nil, err
-	}
-	return in, results, nil
 }
 
 // texts returns the statements of a batch.

@@ -13,6 +13,9 @@ import (
 // of a single message and their reader need only one allocation.
 type roundTrip struct {
 	pgx.Batch
+	// ofHandler counts the first statements, which run under the handler's settings and which pgx has prepared under those.
+	ofHandler int
+
 	reader   reader
 	queries  [5]pgx.QueuedQuery
 	pointers [5]*pgx.QueuedQuery

@@ -18,7 +18,7 @@ type rows struct {
 	own  bool  // the rows come from Query with sql and args, not from the handler's pgx.Batch
 	err  error // why handlerTx rejected a call, for example because the run has ended
 
-	// results is set if the query was sent in one pgx.Batch with the savepoint. It must be closed with the rows.
+	// results is set if the query was sent in one pgx.Batch with the savepoint or with queued writes. It must be closed with the rows.
 	results pgx.BatchResults
 }
 

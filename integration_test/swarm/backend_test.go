@@ -44,6 +44,7 @@ type store[Tx any] interface {
 type pool[Tx any] struct {
 	store    store[Tx]
 	exec     func(ctx context.Context, tx Tx, statement string) error
+	queue    func(ctx context.Context, tx Tx, statement string) error // nil unless the store can hold writes back
 	transact func(context.Context, func(Tx) error) error
 	joined   *sql.DB // nil on pgx
 	close    func()
@@ -65,6 +66,9 @@ func newBackend[Tx any](t *testing.T, forChecks sqldriver.Connector, open func(l
 		},
 		start: func(p *process) func() {
 			s := &service[Tx]{process: p, pool: open(p.link())}
+			if s.queue != nil && p.w.has(queuedWrites) {
+				s.exec = s.queue
+			}
 			s.start()
 			return s.close
 		},

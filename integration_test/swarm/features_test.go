@@ -47,6 +47,7 @@ var (
 	pipelines    = declare("pipeline")
 	ownClaims    = declare("claim")
 	joinedDB     = declare("joined")
+	queuedWrites = declare("queue")     // handlers write with inboxpgx.Queue
 	longLeases   = declare("longlease") // parked messages run with driver.Claim.LongLease
 	eventLists   = declare("eventlist") // a webhook request has several events
 	competing    = declare("compete")   // the sources ask for pacing, as those of SQS and RabbitMQ do

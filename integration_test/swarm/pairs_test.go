@@ -13,7 +13,7 @@ import (
 )
 
 // seedsOfCI run on SQLite. Each pair of features meets in one of them.
-var seedsOfCI = []uint64{2, 644, 883, 55, 43, 1, 3, 243}
+var seedsOfCI = []uint64{2, 644, 883, 55, 43, 1, 3, 243, 12}
 
 // pair has two features, in the order of their declarations.
 type pair [2]feature

@@ -4,7 +4,10 @@ import (
 	"context"
 	"database/sql"
 	sqldriver "database/sql/driver"
+	"fmt"
 	"net"
+	"regexp"
+	"strconv"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -61,6 +64,7 @@ func onPGX(t *testing.T, _ uint64) backend {
 				_, err := tx.Exec(ctx, statement)
 				return err
 			},
+			queue:    queueWithArgs,
 			transact: func(ctx context.Context, work func(pgx.Tx) error) error { return pgx.BeginFunc(ctx, db, work) },
 			close:    db.Close,
 		}
@@ -145,4 +149,16 @@ func (s *socket) Write(b []byte) (int, error) {
 		s.Close()
 	}
 	return n, err
+}
+
+var numberInSQL = regexp.MustCompile(`\b\d+\b`)
+
+// queueWithArgs turns the numbers of a statement into arguments, without which Queue would run it at once.
+func queueWithArgs(ctx context.Context, tx pgx.Tx, statement string) error {
+	var args []any
+	statement = numberInSQL.ReplaceAllStringFunc(statement, func(number string) string {
+		args = append(args, must(strconv.Atoi(number)))
+		return fmt.Sprintf("$%d::bigint", len(args))
+	})
+	return inboxpgx.Queue(ctx, tx, statement, args...)
 }

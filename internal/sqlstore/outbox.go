@@ -100,7 +100,12 @@ func sizeOfBytes(args []any) (size int) {
 
 // AddOutbox implements driver.OutboxWriter.AddOutbox. run uses the caller's transaction.
 func AddOutbox(ctx context.Context, d *Dialect, run Runner, rows []driver.OutboxRecord) error {
-	return asSession(ctx, d, run, "inbox_outbox", insertAdded.statements(rows, addedArgs)...)
+	return asSession(ctx, d, run, "inbox_outbox", OutboxInserts(rows)...)
+}
+
+// OutboxInserts returns the statements of AddOutbox, for a store that itself runs them under the session's role.
+func OutboxInserts(rows []driver.OutboxRecord) []Statement {
+	return insertAdded.statements(rows, addedArgs)
 }
 
 // readSession reads the current session_authorization, role and search_path, then the session's original values of

@@ -3,12 +3,14 @@ package differential_test
 import (
 	"context"
 	"database/sql"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/internal/retry"
 	"github.com/ackafter/ackafter/internal/sqlstate"
 )
@@ -23,6 +25,7 @@ type run struct {
 	sql *sql.Tx
 	pgx pgx.Tx
 
+	queues    bool // exec uses inboxpgx.Queue
 	committed bool // by the handler
 }
 
@@ -40,11 +43,26 @@ func (r *run) exec(statements ...string) error {
 	for _, statement := range statements {
 		if statement == think {
 			retry.Sleep(r.ctx, 3*time.Millisecond)
-		} else if _, err := r.affected(statement); err != nil {
+		} else if err := r.send(statement); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// isWrite matches a write whose values can be parameters, without which Queue would run it at once.
+var isWrite = regexp.MustCompile(`^(insert|update|delete) [^']*$`)
+
+func (r *run) send(statement string) error {
+	switch {
+	case !r.queues:
+		_, err := r.affected(statement)
+		return err
+	case isWrite.MatchString(statement):
+		named := strings.NewReplacer(":n", "@n::int", ":room", "@room::int").Replace(statement)
+		return inboxpgx.Queue(r.ctx, r.pgx, named, pgx.NamedArgs{"n": r.n, "room": r.room()})
+	}
+	return inboxpgx.Queue(r.ctx, r.pgx, r.expand(statement))
 }
 
 // cleanUp is exec for a deferred statement.

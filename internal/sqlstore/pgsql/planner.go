@@ -52,10 +52,16 @@ func turnOffText(settings []string) string {
 var (
 	// UseSessionByIndex is sent after a handler, before the store's own statements. It switches to the session's role
 	// as UseSession does. It also saves the handler's planner settings, and applies ByIndex.
-	UseSessionByIndex = Evaluate(useSession + `, ` + each(saveHandlerSetting, planner) + `, ` + ByIndex)
+	UseSessionByIndex = Evaluate(useSessionByIndex)
+	useSessionByIndex = useSession + `, ` + each(saveHandlerSetting, planner) + `, ` + ByIndex
 	// UseHandlerPlanner is evaluated after the store's own statements. It restores the handler's role and planner
 	// settings, for the handler's deferred triggers.
 	UseHandlerPlanner = UseHandler + `, ` + each(`set_config('NAME', current_setting('ackafter.handler_NAME'), true)`, planner)
+
+	// SuspendHandler is UseSessionByIndex for a handler whose writes are not all sent yet. ResumeHandler undoes it for those writes,
+	// including the change of statement_timeout.
+	SuspendHandler = Evaluate(each(saveHandlerSetting, []string{"statement_timeout"}) + `, ` + useSessionByIndex)
+	ResumeHandler  = Evaluate(UseHandlerPlanner + `, set_config('statement_timeout', current_setting('ackafter.handler_statement_timeout'), true)`)
 
 	// useSessionPlanner restores the planner settings that SaveSession has saved.
 	useSessionPlanner = each(`set_config('NAME', current_setting('ackafter.session_NAME'), true)`, planner)

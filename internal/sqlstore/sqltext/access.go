@@ -30,3 +30,9 @@ func FirstAccess(sql string) Access {
 		}
 	}
 }
+
+// IsPlainWrite reports whether sql begins with INSERT, UPDATE, DELETE or MERGE.
+func IsPlainWrite(sql string) bool {
+	l := lexer{text: sql}
+	return l.next().is("insert", "update", "delete", "merge")
+}

@@ -1,0 +1,23 @@
+package pgsql
+
+// This file has the statements that inboxpgx sends around the writes that it has held back; see driver.WriteQueue.
+
+const epochNow = `date_part('epoch', clock_timestamp())`
+
+var (
+	// LimitQueued precedes the writes that go with COMMIT, because the client cannot cancel those. It gives them $1 milliseconds,
+	// and keeps a statement_timeout that is shorter.
+	LimitQueued = Evaluate(`set_config('ackafter.deadline', (` + epochNow + ` + $1::integer / 1000::float8)::text, true),
+  case when current_setting('statement_timeout')::interval not between interval '1 ms' and $1::integer * interval '1 ms'
+    then set_config('statement_timeout', $1::integer::text, true) end`)
+
+	// EndQueued follows those writes. It divides by zero if their time has passed: statement_timeout limits each write
+	// separately, and a trigger can catch it. It also does the work of BeforeCommit.
+	EndQueued = Evaluate(`1 / (` + epochNow + ` < current_setting('ackafter.deadline')::float8)::integer, ` + BeforeCommit)
+
+	// BeginAsSession switches to the role and the search_path that SaveSession has saved, and EndAsSession back to the handler's.
+	// Unlike ReadIdentity and SetIdentity, they need no response between them.
+	BeginAsSession = Evaluate(each(saveHandlerSetting, identity) + `, ` +
+		each(`case when current_setting('NAME') <> current_setting('ackafter.session_NAME') then set_config('NAME', current_setting('ackafter.session_NAME'), true) end`, identity))
+	EndAsSession = Evaluate(UseHandler)
+)
