@@ -15,6 +15,9 @@ import (
 // seedsOfCI run on SQLite. Each pair of features meets in one of them.
 var seedsOfCI = []uint64{2, 644, 883, 55, 43, 1, 3, 243, 12}
 
+// seedOfQueuedWrites also runs on pgx, the only driver that queues writes.
+const seedOfQueuedWrites = 2390
+
 // pair has two features, in the order of their declarations.
 type pair [2]feature
 
@@ -57,6 +60,19 @@ func TestEveryPairMeetsInCI(t *testing.T) {
 		seed := seedWithMost(missing)
 		t.Logf("add the seed %d to seedsOfCI", seed)
 		meet(seed)
+	}
+}
+
+func TestQueuedWritesMeetFaultsInCI(t *testing.T) {
+	t.Parallel()
+	set := drawFeatures(seedOfQueuedWrites, nil, nil)
+	for _, f := range []feature{queuedWrites, relay, jobs, deadlocks, brokenLinks} {
+		if !set[f] {
+			t.Errorf("the seed lacks the feature %s", f)
+		}
+	}
+	if set.has(batches, bulk, newKey) {
+		t.Error("the seed has a feature with which every write runs at once")
 	}
 }
 

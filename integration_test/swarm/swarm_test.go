@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,10 +50,13 @@ func TestSwarm(t *testing.T) {
 	for _, server := range servers {
 		t.Run(server.name, func(t *testing.T) {
 			t.Parallel()
-			if server.name != "pgx" {
+			seeds := slices.Clone(seedsOfCI[:testenv.Size(2, len(seedsOfCI))])
+			if server.name == "pgx" {
+				seeds = append(seeds, seedOfQueuedWrites)
+			} else {
 				testenv.Slow(t)
 			}
-			eachSeed(t, seedsOfCI[:testenv.Size(2, len(seedsOfCI))], func(t *testing.T, seed uint64) {
+			eachSeed(t, seeds, func(t *testing.T, seed uint64) {
 				t.Parallel()
 				newWorld(t, seed, server.open(t, seed)).run()
 			})
