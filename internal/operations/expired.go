@@ -50,10 +50,10 @@ func (a *Admin) KeptExpired(ctx context.Context) ([]ExpiredKeys, error) {
 const (
 	// expiredPage selects the first $2 keys that expired up to $1.
 	expiredPage = `(select tenant, consumer, message_key, expires_at from @inbox where expires_at <= $1 order by expires_at limit $2) as i`
-	// firstExpired selects the keys of expiredPage that the purge may delete. IsAwaited is true of those that a waiting
-	// message or a repair may still need.
+	// firstExpired selects the keys of expiredPage that the purge may delete: those that no waiting message or repair
+	// may still need.
 	firstExpired = expiredPage + `
-where not ` + sqlstore.IsAwaited
+where ` + sqlstore.IsNotAwaited
 )
 
 // countExpired counts some keys by consumer. from is the SQL after FROM that selects them.

@@ -214,7 +214,7 @@ func (r *statsReader) readKeys(ctx context.Context) error {
 
 // readExpired counts the expired keys that the purge may delete: those that no waiting message or repair still needs.
 func (r *statsReader) readExpired(ctx context.Context) error {
-	all, err := r.admin.countExpired(ctx, `@inbox as i where expires_at <= $2 and not `+sqlstore.IsAwaited+` and `+selectedConsumer, r.only, r.now)
+	all, err := r.admin.countExpired(ctx, `@inbox as i where expires_at <= $2 and `+sqlstore.IsNotAwaited+` and `+selectedConsumer, r.only, r.now)
 	for _, e := range all {
 		c := r.consumer(e.Consumer)
 		c.Expired = e.Count

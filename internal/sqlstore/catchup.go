@@ -26,10 +26,22 @@ import (
 // driver.RetiredAt. Dead letters with one of the three listed reasons do not count either. They have already been
 // compared with the key, or with the horizon (which records up to where the purge has deleted keys), and a retry of
 // them is meant to run once the key has expired.
-const IsAwaited = `(exists (select 1 from {unsharded @inbox_consumers} as c
-    where c.consumer = i.consumer and c.caught_up_at < i.expires_at and c.last_seen_at > {time 1000000})
-  or {parked-before-expiry w.state <> 'discarded' and w.reason not in ('conflict', 'outside window', 'key expired')}
+const IsAwaited = `(` + awaitedByConsumer + `
+  or ` + awaitedByParked + `
   or {in-repair})`
+
+// IsNotAwaited is the negation of IsAwaited, in the form that PostgreSQL plans as anti-joins. Use it to count many rows:
+// with NOT before IsAwaited, the server runs three subqueries for each row, and compiles the plan first.
+const IsNotAwaited = `not ` + awaitedByConsumer + `
+  and not ` + awaitedByParked + `
+  and not ({in-repair})`
+
+// Two of the conditions of IsAwaited.
+const (
+	awaitedByConsumer = `exists (select 1 from {unsharded @inbox_consumers} as c
+    where c.consumer = i.consumer and c.caught_up_at < i.expires_at and c.last_seen_at > {time 1000000})`
+	awaitedByParked = `{parked-before-expiry w.state <> 'discarded' and w.reason not in ('conflict', 'outside window', 'key expired')}`
+)
 
 // AddReading implements [driver.Purger]. The column read_us holds the total time for which the consumer has read its
 // source, and AddReading adds the period [from, to] to it. Its three statements do this:
