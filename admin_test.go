@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/inbox/inboxui"
+	"github.com/ackafter/ackafter/internal/testutil/testenv"
 )
 
 // localDashboard starts an App and waits until it is ready. It returns its dashboard for LocalUser and the sign-in link from its log.
@@ -22,6 +24,22 @@ func (r *rig) localDashboard() (admin http.Handler, link string) {
 	r.start(app)
 	r.eventually("the App is ready", func() bool { return strings.HasPrefix(r.get(admin, "/readyz"), "200 ") })
 	return admin, regexp.MustCompile(`\?token=\w+`).FindString(r.logged())
+}
+
+func TestGuideToTheDashboard(t *testing.T) {
+	t.Parallel()
+	testenv.RequireDocCode(t, "docs/dashboard.md", "admin_test.go")
+	r := newRig(t)
+	app := r.newApp()
+	app.Webhook("stripe", stripe, book, nil)
+	db := r.db
+	admin := http.NewServeMux()
+	signedInUser := func(request *http.Request) string { return request.URL.Query().Get("user") }
+	admin.Handle("/", app.Admin(db, signedInUser, &inboxui.Config{AllowActions: true}))
+	r.start(app)
+	r.eventually("the App is ready", func() bool { return strings.HasPrefix(r.get(admin, "/readyz"), "200 ") })
+	r.wantStatus(r.get(admin, "/?user=operator"), http.StatusOK)
+	r.wantStatus(r.get(admin, "/"), http.StatusForbidden)
 }
 
 func TestSignInLinkWorksOnlyOnThisMachine(t *testing.T) {

@@ -1,6 +1,7 @@
 package ackafter_test
 
 import (
+	"database/sql"
 	"net/http"
 	"testing"
 
@@ -23,6 +24,19 @@ func (p process) hook(name string, verifier webhook.Verifier, cfg ackafter.Webho
 	in.Worker = p.name
 	cfg.Inbox = &in
 	return p.Webhook(name, verifier, book, &cfg)
+}
+
+// mountChanged stands in docs/webhook-senders.md.
+func mountChanged(app *ackafter.App[*sql.Tx], mux *http.ServeMux, verifier webhook.Verifier, onEvent inbox.Handler[*sql.Tx]) error {
+	key, previous, err := webhook.ChangedID("shop", verifier, keyfunc.JSON("id"))
+	if err != nil {
+		return err
+	}
+	mux.Handle("/webhooks/shop", app.Webhook("shop", verifier, onEvent, &ackafter.WebhookConfig{
+		Key:   key,
+		Inbox: &inbox.Config{PreviousKey: previous},
+	}))
+	return nil
 }
 
 func TestChangeOfSenderID(t *testing.T) {
@@ -60,6 +74,16 @@ func TestChangeOfSenderID(t *testing.T) {
 		serves(r, before, plain)
 		serves(r, after, changed("shop", id))
 		serves(r, before, plain)
+		r.wantBookings("shop|evt_1")
+	})
+	simulate(t, "as the guide shows", func(r *rig) {
+		delivers := func(h http.Handler) { r.wantStatus(r.deliver(h, "/webhooks/shop"), http.StatusOK) }
+		r.servedBy(func(p process) http.Handler { return p.hook("shop", before, plain) }, delivers)
+		r.servedBy(func(p process) http.Handler {
+			mux := http.NewServeMux()
+			must(0, mountChanged(p.App, mux, after, book))
+			return mux
+		}, delivers)
 		r.wantBookings("shop|evt_1")
 	})
 	simulate(t, "is accepted on purpose", func(r *rig) {

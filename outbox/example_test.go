@@ -7,21 +7,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"testing"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/broker/memory"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxsql"
-	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
 	"github.com/ackafter/ackafter/outbox"
 )
-
-func TestDocCode(t *testing.T) {
-	t.Parallel()
-	testenv.RequireDocCode(t, "../docs/outbox.md", "example_test.go", "example_schedule_test.go", "identity_test.go", "../integration_test/relay/outboxopen_test.go")
-}
 
 // bill charges each order and announces it, until ctx ends.
 func bill(ctx context.Context, store *inboxsql.Store, orders broker.Source, invoices broker.Publisher) error {

@@ -20,10 +20,10 @@
 //		})
 //		return err
 //	}
-//	consumer, err := pipeline.New(store, "checkout", keyfunc.JSON("orderId"), checkout, nil)
+//	app.Pipeline("checkout", openOrders, keyfunc.JSON("orderId"), checkout, nil)
 //
-// A handler is ordinary sequential Go. [New] turns it into a consumer, and [Do] runs it in
-// an HTTP request with an Idempotency-Key. Each step has a name and one of three kinds:
+// A handler is ordinary sequential Go. Without an ackafter.App, [New] turns it into a consumer.
+// [Do] runs it in an HTTP request with an Idempotency-Key. Each step has a name and one of three kinds:
 //
 //   - [Run.Tx] writes to the database. Its writes, result and record commit in one transaction,
 //     so it happens exactly once.

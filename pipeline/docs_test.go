@@ -4,9 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/apptest"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -18,49 +22,54 @@ func TestDocsQuoteTestedCode(t *testing.T) {
 	testenv.RequireDocCode(t, "../docs/pipelines.md", "docs_test.go")
 }
 
-// The gateway's first response is lost. A retry that comes at once neither asks nor charges again.
+// The gateway's first response is lost. The run neither asks nor charges again while the request may be in flight.
 func TestDocsCheckout(t *testing.T) {
 	t.Parallel()
-	store, remove := openShop()
-	defer remove()
-	errTimeout := errors.New("timeout")
-	var calls []string
-	charge := func(_ context.Context, _ string, request []byte) (string, error) {
-		calls = append(calls, string(request))
-		return "", errTimeout
+	db, store := apptest.SQLite(t, `create table reservations (step_key text, order_id text)`)
+	var charges, lookUps atomic.Int64
+	charge := func(context.Context, string, []byte) (string, error) {
+		charges.Add(1)
+		return "", errors.New("timeout")
 	}
 	findCharge := func(context.Context, pipeline.Step) (string, bool, error) {
-		t.Error("asked while the request may be in flight")
-		return "", false, nil
+		lookUps.Add(1)
+		return "ch_1", true, nil
 	}
-
-	checkout := func(ctx context.Context, run *pipeline.Run[*sql.Tx], m *inbox.Message) error {
-		_, err := run.Tx(ctx, "reserve", func(ctx context.Context, tx *sql.Tx, step pipeline.Step) (struct{}, error) {
-			_, err := tx.ExecContext(ctx, "insert into reservations values ($1, $2)", step.Key, m.MessageKey)
-			return struct{}{}, err
-		})
-		if err != nil {
+	var openOrders ackafter.Opener // The harness opens no broker.
+	h := apptest.New(t, store, func(app *ackafter.App[*sql.Tx], _ *http.ServeMux) error {
+		checkout := func(ctx context.Context, run *pipeline.Run[*sql.Tx], m *inbox.Message) error {
+			_, err := run.Tx(ctx, "reserve", func(ctx context.Context, tx *sql.Tx, step pipeline.Step) (struct{}, error) {
+				_, err := tx.ExecContext(ctx, "insert into reservations values ($1, $2)", step.Key, m.MessageKey)
+				return struct{}{}, err
+			})
+			if err != nil {
+				return err
+			}
+			_, err = run.Call(ctx, "charge", func(ctx context.Context, step pipeline.Step) (string, error) {
+				return charge(ctx, step.Key, step.Request)
+			}, &pipeline.CallOptions[string]{
+				Request:   m.Body,
+				Reconcile: findCharge, // asks the gateway for step.Key
+				InFlight:  2 * time.Minute,
+			})
 			return err
 		}
-		_, err = run.Call(ctx, "charge", func(ctx context.Context, step pipeline.Step) (string, error) {
-			return charge(ctx, step.Key, step.Request)
-		}, &pipeline.CallOptions[string]{
-			Request:   m.Body,
-			Reconcile: findCharge, // asks the gateway for step.Key
-			InFlight:  2 * time.Minute,
-		})
-		return err
+		app.Pipeline("checkout", openOrders, keyfunc.JSON("orderId"), checkout, nil)
+		return nil
+	})
+	want := func(wantLookUps int64) {
+		t.Helper()
+		var reservations int
+		if err := db.QueryRowContext(t.Context(), `select count(*) from reservations`).Scan(&reservations); err != nil {
+			t.Fatal(err)
+		}
+		if reservations != 1 || charges.Load() != 1 || lookUps.Load() != wantLookUps {
+			t.Errorf("%d reservations, %d charges and %d look-ups, want 1, 1 and %d", reservations, charges.Load(), lookUps.Load(), wantLookUps)
+		}
 	}
-	consumer, err := pipeline.New(store, "checkout", keyfunc.JSON("orderId"), checkout, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if _, err := consumer.Process(t.Context(), order()); !errors.Is(err, errTimeout) {
-		t.Fatalf("the first delivery: %v", err)
-	}
-	_, err = consumer.Process(t.Context(), order())
-	if _, waits := inbox.RetryDelay(err); !waits || len(calls) != 1 {
-		t.Errorf("the second delivery: %v, calls %q", err, calls)
-	}
+	h.Deliver("checkout", `{"orderId":"A1"}`)
+	h.Advance(time.Minute)
+	want(0)
+	h.Advance(5 * time.Minute)
+	want(1)
 }

@@ -18,7 +18,7 @@ import (
 func TestDocsQuoteTestedCode(t *testing.T) {
 	t.Parallel()
 	testenv.RequireDocCode(t, "../docs/webhooks.md", "docs_test.go", "example_test.go", "../integration_test/app/httpguide_test.go", "../requestvalues_test.go")
-	testenv.RequireDocCode(t, "../docs/webhook-senders.md", "docs_test.go", "eventid_test.go", "move_test.go", "../recipes/webhooks/paddle.go")
+	testenv.RequireDocCode(t, "../docs/webhook-senders.md", "docs_test.go", "../registration_event_test.go", "move_test.go", "../recipes/webhooks/paddle.go")
 }
 
 func mountStripe(mux *http.ServeMux, store inbox.Store[*sql.Tx], handler inbox.Handler[*sql.Tx], secret string) (*inbox.Consumer[*sql.Tx], error) {

@@ -71,7 +71,7 @@ func TestConflictNamesTheSender(t *testing.T) {
 	}
 }
 
-// changedConsumer is the first step of the guide.
+// changedConsumer is the first step of the guide, without an App.
 func changedConsumer(store inbox.Store[*sql.Tx], handler inbox.Handler[*sql.Tx], verifier webhook.Verifier) (*inbox.Consumer[*sql.Tx], error) {
 	key, previous, err := webhook.ChangedID("/webhooks/shop", verifier, keyfunc.JSON("id"))
 	if err != nil {

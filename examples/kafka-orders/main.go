@@ -24,6 +24,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/kafka"
@@ -101,20 +103,21 @@ func run(ctx context.Context) error {
 	if err := store.Migrate(ctx); err != nil {
 		return err
 	}
-	consumer, err := inbox.New(store, *group, keyfunc.JSON("orderId", "eventType"), inbox.JSON(book), &inbox.Config{
+	app, err := ackafter.New(store, nil)
+	if err != nil {
+		return err
+	}
+	cfg := &inbox.Config{
 		Workers:        *workers,
 		BatchSize:      *batch,
 		Retention:      7 * 24 * time.Hour,
 		CircuitBreaker: true,
-	})
-	if err != nil {
-		return err
 	}
-	source, err := kafka.Open(ctx, strings.Split(*brokers, ","), *group, []string{*topic}, &kafka.Config{SessionTimeout: *session})
-	if err != nil {
-		return err
+	openOrders := func(ctx context.Context) (broker.Source, error) {
+		return kafka.Open(ctx, strings.Split(*brokers, ","), *group, []string{*topic}, &kafka.Config{SessionTimeout: *session})
 	}
-	return consumer.Run(ctx, source)
+	app.Consume(*group, openOrders, keyfunc.JSON("orderId", "eventType"), inbox.JSON(book), cfg)
+	return app.Run(ctx)
 }
 
 // makeTable makes the business table; two processes may start at once.

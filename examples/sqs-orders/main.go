@@ -41,6 +41,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/ackafter/ackafter"
+	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/inbox/inboxpgx"
 	"github.com/ackafter/ackafter/keyfunc"
@@ -123,19 +125,20 @@ func run(ctx context.Context, args []string) error {
 	if err := store.Migrate(ctx); err != nil {
 		return err
 	}
-	consumer, err := inbox.New(store, *name, keyfunc.JSON("orderId", "eventType"), inbox.JSON(book), &inbox.Config{
+	app, err := ackafter.New(store, nil)
+	if err != nil {
+		return err
+	}
+	cfg := &inbox.Config{
 		Workers:   *workers,
 		BatchSize: *batch,
 		Retention: 7 * 24 * time.Hour,
-	})
-	if err != nil {
-		return err
 	}
-	source, err := sqs.Open(ctx, *queue, &sqs.Config{Endpoint: *endpoint, VisibilityTimeout: *visibility})
-	if err != nil {
-		return err
+	openOrders := func(ctx context.Context) (broker.Source, error) {
+		return sqs.Open(ctx, *queue, &sqs.Config{Endpoint: *endpoint, VisibilityTimeout: *visibility})
 	}
-	return consumer.Run(ctx, source)
+	app.Consume(*name, openOrders, keyfunc.JSON("orderId", "eventType"), inbox.JSON(book), cfg)
+	return app.Run(ctx)
 }
 
 // makeTable makes the business table; two processes may start at once.

@@ -128,11 +128,6 @@ func TestCheckHost(t *testing.T) {
 	}
 }
 
-func TestDocCode(t *testing.T) {
-	t.Parallel()
-	testenv.RequireDocCode(t, "../../docs/dashboard.md", "example_test.go")
-}
-
 func TestRoleThatOnlyReads(t *testing.T) {
 	t.Parallel()
 	schema := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres))

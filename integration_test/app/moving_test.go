@@ -100,7 +100,7 @@ func (s *service) byHand(store *inboxpgx.Store, mux *http.ServeMux) func(context
 	}
 }
 
-// withApp follows docs/service.md, "Move a service to App", if endpoint is the webhook's path and caller is SharedKeys.
+// withApp follows docs/without-app.md, "Move a service to App", if endpoint is the webhook's path and caller is SharedKeys.
 func (s *service) withApp(endpoint string, caller func(*http.Request) (string, error)) wiring {
 	return func(store *inboxpgx.Store, mux *http.ServeMux) func(context.Context) error {
 		app := kit.OrFatal(ackafter.New(store, &ackafter.Config{Logger: s.log}))(s.t)

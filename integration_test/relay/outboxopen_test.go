@@ -17,7 +17,7 @@ import (
 	"github.com/ackafter/ackafter/rabbitmq"
 )
 
-// relayToKafka and openEvents stand in docs/outbox.md.
+// relayToKafka stands in the comment of package outbox, and openEvents in docs/outbox.md.
 func relayToKafka(ctx context.Context, box *outbox.Outbox[pgx.Tx], brokers []string, topic string, cfg *kafka.PublisherConfig) error {
 	events := outbox.Opener(func(ctx context.Context) (broker.Publisher, error) {
 		return kafka.OpenPublisher(ctx, brokers, topic, cfg)

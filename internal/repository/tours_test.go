@@ -16,3 +16,9 @@ func TestPackageTours(t *testing.T) {
 	testenv.RequireDocCode(t, "../../webhook/doc.go", "../../webhook/docs_test.go")
 	testenv.RequireDocCode(t, "../../pipeline/doc.go", "../../pipeline/docs_test.go")
 }
+
+func TestGuideToWiringWithoutAnApp(t *testing.T) {
+	t.Parallel()
+	testenv.RequireDocCode(t, "../../docs/without-app.md",
+		"../../outbox/example_test.go", "../../webhook/docs_test.go", "../../recipes/routers/docs_test.go", "../../inbox/inboxui/example_test.go")
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/testutil/testenv"
@@ -100,18 +102,26 @@ func TestRunAsDocumented(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	store, _ := feedtest.Store(t)
-	consumer, err := inbox.New(store, "billing", keyfunc.JSON("id"), func(context.Context, pgx.Tx, *inbox.Message) error { return nil },
-		&inbox.Config{Logger: testenv.Logger(t)})
+	app, err := ackafter.New(store, &ackafter.Config{Logger: testenv.Logger(t)})
 	feedtest.Must(t, err)
 	feedtest.Must(t, r.publish(t.Context(), "a", []byte(`{"id":1}`)))
 	js := r.js
-	feedtest.Background(t, func(ctx context.Context) error {
-		source := broker.NewFedSource(func(ctx context.Context, feed *broker.Feed) error {
+	var handled atomic.Bool
+	book := func(context.Context, pgx.Tx, *inbox.Message) error {
+		handled.Store(true)
+		return nil
+	}
+	openOrders := func(context.Context) (broker.Source, error) {
+		return broker.NewFedSource(func(ctx context.Context, feed *broker.Feed) error {
 			return Receive(ctx, feed, js, "ORDERS", "billing")
-		}, &broker.FeedConfig{Endpoint: "nats:ORDERS"})
-		return consumer.Run(ctx, source)
+		}, &broker.FeedConfig{Endpoint: "nats:ORDERS"}), nil
+	}
+	app.Consume("billing", openOrders, keyfunc.JSON("id"), book, nil)
+	feedtest.Background(t, app.Run)
+	feedtest.Until(t, "the message is handled and acked", func() bool {
+		n, err := r.unacked(t.Context())
+		return handled.Load() && err == nil && n == 0
 	})
-	feedtest.Until(t, "the message is handled", func() bool { return !consumer.Health().LastSuccess.IsZero() })
 }
 
 func TestPause(t *testing.T) {
