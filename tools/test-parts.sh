@@ -29,10 +29,10 @@ set_part() {
 
 # services_of PART prints the shared servers of a part, and fails if there is no such part.
 services_of() {
-  local common='pg15 pgdurable pgbouncer kafka' queues='rabbitmq elasticmq' mysql='mariadb mysql80 mysql84'
+  local common='pg15 pgdurable pgbouncer kafka' queues='rabbitmq elasticmq' mysql='mariadb mysql80 mysql84 mysql96'
   case $1 in
-  core) echo "$common $queues $mysql pg18 kafka3" ;;
-  stores) echo "$common $mysql pg18" ;;
+  core) echo "$common $queues $mysql pg19 kafka3" ;;
+  stores) echo "$common $mysql pg19" ;;
   brokers | sources) echo "$common $queues $mysql kafkasecure" ;;
   faults) echo "$common $queues kafka3" ;;
   chaos | fleets) echo "$common $queues" ;;

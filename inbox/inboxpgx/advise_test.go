@@ -134,7 +134,7 @@ func adviceCases() []adviceCase {
 
 func TestAdvise(t *testing.T) {
 	t.Parallel()
-	for variable, version := range map[string]int{pgtest.Postgres: 15, pgtest.Postgres18: 18} {
+	for variable, version := range map[string]int{pgtest.Postgres: 15, pgtest.Postgres19: 19} {
 		t.Run(variable, func(t *testing.T) {
 			t.Parallel()
 			server := pgtest.URL(t, variable)

@@ -41,9 +41,9 @@ func TestPostgresReadFirst(t *testing.T) {
 	drivertest.RunStore(t, h)
 }
 
-func TestPostgres18(t *testing.T) {
+func TestPostgres19(t *testing.T) {
 	t.Parallel()
-	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres18))
+	schemas := pgtest.NewSchemas(t, pgtest.URL(t, pgtest.Postgres19))
 	drivertest.RunStore(t, pgxharness.Harness(func(tb testing.TB) (pgtest.DB, func(*pgxpool.Config)) { return schemas.Take(tb), nil }))
 }
 

@@ -26,7 +26,7 @@ const versionTable = "inbox_migrations"
 
 func TestGolangMigratePostgres(t *testing.T) {
 	t.Parallel()
-	for name, server := range map[string]func(testing.TB) string{"15": servers.Postgres, "18": servers.Postgres18} {
+	for name, server := range map[string]func(testing.TB) string{"15": servers.Postgres, "19": servers.Postgres19} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := kit.OpenDatabase(t, "pgx", server(t))

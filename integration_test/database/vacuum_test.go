@@ -139,7 +139,7 @@ func TestVacuumIsHeldBack(t *testing.T) {
 // Some administrators take the statistics views away.
 func TestRoleWithoutStatisticsViews(t *testing.T) {
 	t.Parallel()
-	for name, server := range map[string]func(testing.TB) string{"15": servers.Postgres, "18": servers.Postgres18} {
+	for name, server := range map[string]func(testing.TB) string{"15": servers.Postgres, "19": servers.Postgres19} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newGrantedDatabase(t, server(t))

@@ -78,7 +78,7 @@ func (h history) isKnownLimit(problem string) bool {
 
 func TestStaleStatistics(t *testing.T) {
 	t.Parallel()
-	for name, variable := range map[string]string{"15": pgtest.Postgres, "18": pgtest.Postgres18} {
+	for name, variable := range map[string]string{"15": pgtest.Postgres, "19": pgtest.Postgres19} {
 		for _, client := range []string{"inboxpgx", "stdlib", "pq", "inboxpgx serializable", "stdlib serializable"} {
 			t.Run("PostgreSQL "+name+"/"+client, func(t *testing.T) {
 				t.Parallel()

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -213,7 +214,7 @@ func keep(started testcontainers.Container) {
 func Containers() ([]string, error) {
 	var environment []string
 	for _, s := range all {
-		if s.container == nil || os.Getenv(s.variable) != "" || (s == postgres18 || s == mySQL80 || s == mySQL84) && !testenv.Full() {
+		if s.container == nil || os.Getenv(s.variable) != "" || slices.Contains([]*server{postgres19, mySQL80, mySQL84, mySQL96}, s) && !testenv.Full() {
 			continue
 		}
 		address, err := s.container()

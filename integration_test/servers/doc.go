@@ -16,7 +16,7 @@
 //
 // When all of these fail the test is skipped with the reasons, or, with
 // ACKAFTER_TEST_REQUIRE=1, failed. A server that is named by the environment and
-// does not answer always fails the test. A test that asks for [Postgres18],
+// does not answer always fails the test. A test that asks for [Postgres19],
 // [KafkaSecure], [Kafka3] or [OwnStandby] runs only in "make test-full".
 //
 // All functions may be called concurrently, from parallel tests too. They must

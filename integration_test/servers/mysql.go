@@ -15,6 +15,7 @@ var (
 	mariaDB = newServer("mariadb", mysqltest.MariaDB, startMySQL("mariadb:10.11"))
 	mySQL80 = newServer("mysql80", mysqltest.MySQL80, startMySQL("mysql:8.0"))
 	mySQL84 = newServer("mysql84", mysqltest.MySQL84, startMySQL("mysql:8.4"))
+	mySQL96 = newServer("mysql96", mysqltest.MySQL96, startMySQL("mysql:9.6"))
 )
 
 // startMySQL starts MySQL or MariaDB, with its data in memory.

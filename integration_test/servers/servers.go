@@ -13,8 +13,8 @@ const (
 	// crash: "postgres://user:password@host:port/database". The user must be
 	// allowed to create databases.
 	EnvPostgres = "ACKAFTER_TEST_POSTGRES"
-	// EnvPostgres18 is the same for PostgreSQL 18.
-	EnvPostgres18 = "ACKAFTER_TEST_POSTGRES18"
+	// EnvPostgres19 is the same for PostgreSQL 19.
+	EnvPostgres19 = "ACKAFTER_TEST_POSTGRES19"
 	// EnvPostgresDurable is the same for a PostgreSQL 15 server with fsync,
 	// synchronous_commit and full_page_writes on.
 	EnvPostgresDurable = "ACKAFTER_TEST_POSTGRES_DURABLE"
@@ -46,7 +46,7 @@ type server struct {
 
 var (
 	postgres15      = newServer("pg15", EnvPostgres, startPostgres("postgres:15", false))
-	postgres18      = newServer("pg18", EnvPostgres18, startPostgres("postgres:18", false))
+	postgres19      = newServer("pg19", EnvPostgres19, startPostgres("postgres:19", false))
 	postgresDurable = newServer("pgdurable", EnvPostgresDurable, startPostgres("postgres:15", true))
 	postgresStandby = newServer("pgstandby", "ACKAFTER_TEST_POSTGRES_STANDBY", nil)
 	prometheus      = newServer("prometheus", "ACKAFTER_TEST_PROMETHEUS", nil)
@@ -54,7 +54,7 @@ var (
 	kafka           = newServer("kafka", EnvKafka, startKafka)
 	kafkaSecure     = newServer("kafkasecure", EnvKafkaSecure, nil)
 
-	all = []*server{postgres15, postgres18, postgresDurable, pgBouncer, kafka, kafkaSecure, mariaDB, mySQL80, mySQL84}
+	all = []*server{postgres15, postgres19, postgresDurable, pgBouncer, kafka, kafkaSecure, mariaDB, mySQL80, mySQL84, mySQL96}
 )
 
 func newServer(name, variable string, container starter) *server {
@@ -73,11 +73,11 @@ func Postgres(t testing.TB) string {
 	return freshDatabase(t, postgres15)
 }
 
-// Postgres18 is [Postgres] on PostgreSQL 18.
-func Postgres18(t testing.TB) string {
+// Postgres19 is [Postgres] on PostgreSQL 19.
+func Postgres19(t testing.TB) string {
 	t.Helper()
 	testenv.FullOnly(t)
-	return freshDatabase(t, postgres18)
+	return freshDatabase(t, postgres19)
 }
 
 // PostgresDurable is [Postgres] on a server with fsync, synchronous_commit and

@@ -53,7 +53,7 @@ func TestPostgresServers(t *testing.T) {
 		settings string
 	}{
 		{"15", servers.Postgres, "15", "off off off logical"},
-		{"18", servers.Postgres18, "18", "off off off logical"},
+		{"19", servers.Postgres19, "19", "off off off logical"},
 		{"durable", servers.PostgresDurable, "15", "on on on logical"},
 		{"pgbouncer", servers.PgBouncer, "15", "off off off logical"},
 	} {

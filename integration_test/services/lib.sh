@@ -14,10 +14,10 @@ repo_dir=$(cd -- "$services_dir/../.." && pwd -P)
 
 # In the order in which they are installed.
 # shellcheck disable=SC2034
-all_services=(pg15 pg18 pgdurable pgbouncer mariadb mysql80 mysql84 kafka kafkasecure kafka3 rabbitmq elasticmq)
+all_services=(pg15 pg19 pgdurable pgbouncer mariadb mysql80 mysql84 mysql96 kafka kafkasecure kafka3 rabbitmq elasticmq)
 # "with" starts these only for make test-full and make soak.
 # shellcheck disable=SC2034
-full_services=(pg18 mysql80 mysql84 kafkasecure kafka3)
+full_services=(pg19 mysql80 mysql84 mysql96 kafkasecure kafka3)
 
 # Exit code for "not on this machine"; callers tell it from a failure.
 cannot_run=3

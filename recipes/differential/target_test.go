@@ -57,7 +57,7 @@ func onEachTarget(t *testing.T, test func(t *testing.T, d *target)) {
 	t.Helper()
 	for _, d := range []target{
 		{name: "mariadb", dialect: inboxsql.MySQL, server: mysqltest.MariaDB, quick: repeatableRead},
-		{name: "mysql84", dialect: inboxsql.MySQL, server: mysqltest.MySQL84},
+		{name: "mysql96", dialect: inboxsql.MySQL, server: mysqltest.MySQL96},
 		{name: "mysql80", dialect: inboxsql.MySQL, server: mysqltest.MySQL80},
 		{name: "inboxpgx", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres, pgx: true, quick: readCommitted},
 		{name: "postgres", dialect: inboxsql.PostgreSQL, server: pgtest.Postgres},

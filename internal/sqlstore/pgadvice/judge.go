@@ -15,7 +15,7 @@ import (
 // The oldest and the newest major version of PostgreSQL that are tested.
 const (
 	oldest = 15
-	newest = 18
+	newest = 19
 )
 
 const (

@@ -49,9 +49,9 @@ func TestVersionAndClock(t *testing.T) {
 		severity inbox.Severity
 	}{
 		"oldest":   {server: server{version: 150000}},
-		"newest":   {server: server{version: 189999}},
+		"newest":   {server: server{version: 199999}},
 		"too old":  {server: server{version: 149999}, code: "server_version", severity: inbox.SeverityError},
-		"too new":  {server: server{version: 190000}, code: "server_version", severity: inbox.SeverityInfo},
+		"too new":  {server: server{version: 200000}, code: "server_version", severity: inbox.SeverityInfo},
 		"ahead":    {server: server{version: 150000, ahead: 10 * time.Second}, code: "clock", severity: inbox.SeverityInfo},
 		"behind":   {server: server{version: 150000, ahead: -10 * time.Second}, code: "clock", severity: inbox.SeverityInfo},
 		"a second": {server: server{version: 150000, ahead: time.Second}},

@@ -21,12 +21,13 @@ const (
 	MariaDB = "ACKAFTER_TEST_MARIADB"
 	MySQL80 = "ACKAFTER_TEST_MYSQL80"
 	MySQL84 = "ACKAFTER_TEST_MYSQL84"
+	MySQL96 = "ACKAFTER_TEST_MYSQL96"
 )
 
-// Each runs a parallel subtest with the DSN of each server. Unless [testenv.Full] is true, it uses only MariaDB.
+// Each runs a parallel subtest with the DSN of MariaDB and, if [testenv.Full] is true, of the newest and the oldest MySQL.
 func Each(t *testing.T, test func(t *testing.T, server string)) {
 	t.Helper()
-	for _, variable := range []string{MariaDB, MySQL84, MySQL80}[:testenv.Size(1, 3)] {
+	for _, variable := range []string{MariaDB, MySQL96, MySQL80}[:testenv.Size(1, 3)] {
 		t.Run(strings.ToLower(strings.TrimPrefix(variable, "ACKAFTER_TEST_")), func(t *testing.T) {
 			t.Parallel()
 			test(t, testenv.Server(t, variable))

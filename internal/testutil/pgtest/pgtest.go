@@ -18,17 +18,17 @@ import (
 // The variables that name servers, as URLs.
 const (
 	Postgres   = "ACKAFTER_TEST_POSTGRES"
-	Postgres18 = "ACKAFTER_TEST_POSTGRES18"
+	Postgres19 = "ACKAFTER_TEST_POSTGRES19"
 	// PgBouncer is in transaction mode, in front of the server of Postgres.
 	PgBouncer = "ACKAFTER_TEST_PGBOUNCER"
 )
 
 // URL returns the server's URL from an environment variable. If the variable is not set, the test is skipped, or fails
-// when ACKAFTER_TEST_REQUIRE is 1. Only "make test-full" has Postgres18. A test that needs Citus and lacks it is always
+// when ACKAFTER_TEST_REQUIRE is 1. Only "make test-full" has Postgres19. A test that needs Citus and lacks it is always
 // skipped, and never fails.
 func URL(tb testing.TB, variable string) string {
 	tb.Helper()
-	if variable == Postgres18 {
+	if variable == Postgres19 {
 		testenv.FullOnly(tb)
 	}
 	if variable == Citus && os.Getenv(Citus) == "" {

@@ -70,7 +70,7 @@ func (d *mysql) fatalFindings(ctx context.Context, conn dialect.Querier) (s serv
 	if s, err = d.readServer(ctx, conn); err != nil {
 		return nil, nil, err
 	}
-	const supported = "Use MySQL 8.0 or 8.4, or MariaDB 10.11, with one server that takes writes."
+	const supported = "Use MySQL 8.0 to 9.6, or MariaDB 10.11, with one server that takes writes."
 	product := s.unsupportedProduct()
 	found.AddIf(product != "", advice.Finding{
 		Severity: driver.SeverityError, Code: "server_version", Setting: "the server", Value: product,
