@@ -56,8 +56,10 @@ type boundStatement struct {
 }
 
 // bind returns nil if the statement must take pgx's own path, which also reports any mistake in the arguments. For a statement that
-// is new on the connection, it asks the server for the types of the parameters, and returns the error of that round trip.
-func bind(ctx context.Context, conn *pgx.Conn, sql string, args []any) (*boundStatement, error) {
+// is new on the connection, it sends the queued writes, asks the server for the types of the parameters, and returns the error of
+// those round trips. The caller holds r.mu.
+func (r *handlerTx) bind(ctx context.Context, sql string, args []any) (*boundStatement, error) {
+	conn := r.conn
 	sql, args, ok := withPlainArgs(ctx, conn, sql, args)
 	if !ok {
 		return nil, nil
@@ -68,6 +70,10 @@ func bind(ctx context.Context, conn *pgx.Conn, sql string, args []any) (*boundSt
 		// A text without a parameter may be the name of a prepared statement.
 		if len(sql) > maxKnownText || !strings.Contains(sql, "$1") || pgsql.NeedsSavepoint(sql) {
 			return nil, nil
+		}
+		// The description must not overtake them: a write's trigger may create the table, and an error would abort the transaction.
+		if _, err := r.sendQueued(ctx, nil); err != nil {
+			return nil, err
 		}
 		described, err := conn.PgConn().Prepare(ctx, "", sql, nil)
 		if err != nil {
@@ -80,7 +86,7 @@ func bind(ctx context.Context, conn *pgx.Conn, sql string, args []any) (*boundSt
 	if !ok {
 		return nil, nil
 	}
-	return &boundStatement{statement{sql, copies}, isKnown && d.isWrite}, nil
+	return &boundStatement{statement{sql: sql, args: copies}, isKnown && d.isWrite}, nil
 }
 
 // withPlainArgs replaces named arguments by numbered ones. ok is false for a statement with an option of pgx, or without arguments.

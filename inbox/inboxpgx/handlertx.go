@@ -31,6 +31,7 @@ type handlerTx struct {
 	dead        atomic.Bool
 	usedConn    atomic.Bool // the handler called Conn, so it may have sent unseen statements
 	resets      atomic.Bool // the handler may have changed settings
+	movesPath   atomic.Bool // one of those may be the role or the search_path; see mayMovePath
 	accessed    atomic.Bool // a statement has queried or locked a table; see beginsWithTableLock
 	deallocates atomic.Bool // the handler may have dropped prepared statements
 
@@ -165,6 +166,9 @@ func (r *handlerTx) allow(sql string) error {
 	}
 	if effects.ChangesSettings {
 		r.resets.Store(true)
+		if mayMovePath(sql) {
+			r.movesPath.Store(true)
+		}
 	}
 	if effects.Deallocates {
 		r.deallocates.Store(true)

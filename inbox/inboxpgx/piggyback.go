@@ -68,7 +68,7 @@ func (r *handlerTx) piggyback(ctx context.Context, sql string, args []any) (pgx.
 		return r.savepoint.sendWith(ctx, sql, args)
 	}
 	if r.HasQueued() && ctx.Err() == nil {
-		next, err := bind(ctx, r.conn, sql, args)
+		next, err := r.bind(ctx, sql, args)
 		if err != nil {
 			return nil, err
 		} else if next != nil {

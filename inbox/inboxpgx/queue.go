@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -31,11 +32,15 @@ import (
 //
 //   - in a batch, a pipeline, a repair, a key change, the middleware's mode Leased, or a transaction of your own;
 //   - after a savepoint, a nested transaction or Conn, or through a wrapper of tx;
-//   - at REPEATABLE READ and SERIALIZABLE, on Citus, or if pgx does not have its default query mode;
+//   - at REPEATABLE READ and SERIALIZABLE, or on Citus;
+//   - if pgx does not have its default query mode, or has a tracer that is no pgx.BatchTracer;
 //   - if the handler has more than a minute left, or if ctx has an earlier deadline than the handler's context.
 //
-// Nothing cancels the round trip of a COMMIT, so the server limits a write in it to the handler's remaining time. Like tx, Queue
-// must not be used concurrently.
+// Add of the outbox and of jobs follows the same rules. It also runs at once after a SET or set_config of the role or search_path.
+//
+// Nothing cancels the round trip of a COMMIT, so the server limits the writes in it to the handler's remaining time, or to a second
+// if less is left. A tracer sees a queued write in a pgx.Batch, with the statement that follows it. Like tx, Queue must not be used
+// concurrently.
 func Queue(ctx context.Context, tx pgx.Tx, sql string, args ...any) error {
 	switch tx := tx.(type) {
 	case nil:
@@ -56,9 +61,25 @@ var _ driver.WriteQueue = (*handlerTx)(nil)
 
 // QueueUntil implements driver.WriteQueue.
 func (r *handlerTx) QueueUntil(deadline time.Time) {
-	if s := r.batch.store; s.cachesStatements && !s.sql.HasCitus() {
+	if s := r.batch.store; s.cachesStatements && !s.sql.HasCitus() && !tracerMissesBatches(r.conn) {
 		r.queue.deadline = deadline
 	}
+}
+
+// tracerKey is the key in a connection's CustomData under which tracerMissesBatches keeps its result, because Config makes a deep copy.
+const tracerKey = "ackafter inboxpgx tracer"
+
+// tracerMissesBatches reports whether conn has a tracer that would see neither a queued write nor the statement that carries it.
+func tracerMissesBatches(conn *pgx.Conn) bool {
+	data := conn.PgConn().CustomData()
+	misses, isKnown := data[tracerKey].(bool)
+	if !isKnown {
+		tracer := conn.Config().Tracer
+		_, tracesBatches := tracer.(pgx.BatchTracer)
+		misses = tracer != nil && !tracesBatches
+		data[tracerKey] = misses
+	}
+	return misses
 }
 
 // HasQueued implements driver.WriteQueue.
@@ -101,19 +122,22 @@ func (r *handlerTx) tryQueue(ctx context.Context, sql string, args []any) (isQue
 	if !r.mayQueue(ctx) {
 		return false, nil
 	}
-	write, err := bind(ctx, r.conn, sql, args)
+	write, err := r.bind(ctx, sql, args)
 	switch {
 	case err != nil:
 		return false, r.note(sql, err)
 	case write == nil || !write.mayWait:
 		return false, nil
 	}
-	r.queue.add(write.sql, write.args)
+	r.queue.add(write.statement)
 	return true, nil
 }
 
 // addOutbox implements Store.AddOutbox in a handler's transaction. It holds the inserts back if they have run on the connection
 // before. The first time they run at once, so that pgx prepares them under the session's search_path.
+//
+// pgx may since have evicted them from its cache, and would then prepare them under the handler's role and search_path. So they also
+// run at once if the handler is seen to change those.
 func (r *handlerTx) addOutbox(ctx context.Context, s *Store, rows []driver.OutboxRecord) error {
 	inserts := sqlstore.OutboxInserts(rows)
 	for i := range inserts {
@@ -123,7 +147,8 @@ func (r *handlerTx) addOutbox(ctx context.Context, s *Store, rows []driver.Outbo
 		return err
 	}
 	prepared := descriptionsOf(r.conn)
-	mayWait := r.mayQueue(ctx) && !slices.ContainsFunc(inserts, func(st sqlstore.Statement) bool { return prepared[st.SQL] == nil })
+	hasNew := slices.ContainsFunc(inserts, func(st sqlstore.Statement) bool { return prepared[st.SQL] == nil })
+	mayWait := r.mayQueue(ctx) && !hasNew && !r.movesPath.Load()
 	r.mu.Unlock()
 	if mayWait {
 		return r.queueAsSession(inserts)
@@ -141,7 +166,16 @@ func (r *handlerTx) addOutbox(ctx context.Context, s *Store, rows []driver.Outbo
 	return nil
 }
 
-// queueAsSession holds back statements of the store, which run under the session's role and search_path.
+// mayMovePath reports whether a statement that changes settings may change how the server finds a table. It errs towards true.
+func mayMovePath(sql string) bool {
+	sql = strings.ToLower(sql)
+	hasUnseenName := strings.Count(sql, "set_config") > strings.Count(sql, "set_config('")
+	return hasUnseenName || slices.ContainsFunc([]string{"search_path", "schema", "role", "authorization", "reset"}, func(word string) bool {
+		return strings.Contains(sql, word)
+	})
+}
+
+// queueAsSession holds back inserts into the outbox, which run under the session's role and search_path.
 func (r *handlerTx) queueAsSession(statements []sqlstore.Statement) error {
 	for _, st := range statements {
 		if err := r.callHook(st.SQL); err != nil {
@@ -156,7 +190,7 @@ func (r *handlerTx) queueAsSession(statements []sqlstore.Statement) error {
 	if last := len(q.writes) - 1; last >= 0 && q.writes[last].sql == pgsql.EndAsSession {
 		q.writes = q.writes[:last]
 	} else {
-		q.add(pgsql.BeginAsSession, nil)
+		q.add(statement{sql: pgsql.BeginAsSession, isOfOutbox: true})
 	}
 	for _, st := range statements {
 		for i, arg := range st.Args {
@@ -164,9 +198,9 @@ func (r *handlerTx) queueAsSession(statements []sqlstore.Statement) error {
 				st.Args[i] = bytes.Clone(b)
 			}
 		}
-		q.add(st.SQL, st.Args)
+		q.add(statement{sql: st.SQL, args: st.Args, isOfOutbox: true})
 	}
-	q.add(pgsql.EndAsSession, nil)
+	q.add(statement{sql: pgsql.EndAsSession, isOfOutbox: true})
 	return nil
 }
 
@@ -190,6 +224,7 @@ func (r *handlerTx) sendQueued(ctx context.Context, next *statement) (pgx.BatchR
 	case ctx.Err() != nil: // The writes stay queued, because the handler may go on under another context.
 		return nil, fmt.Errorf("inboxpgx: %w", ctx.Err())
 	}
+	r.used = true
 	q := &roundTrip{}
 	r.queue.queueIn(q)
 	if next != nil {

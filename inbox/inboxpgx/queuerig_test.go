@@ -40,7 +40,7 @@ type queueRig struct {
 	ended []error // what OnHandle has been told
 }
 
-func newQueueRig(t *testing.T, cfg inbox.Config) *queueRig {
+func newQueueRig(t *testing.T, cfg inbox.Config, changes ...func(*pgxpool.Config)) *queueRig {
 	t.Helper()
 	r := new(queueRig)
 	r.rig = newRigWithPool(t, func(c *pgxpool.Config) {
@@ -48,6 +48,9 @@ func newQueueRig(t *testing.T, cfg inbox.Config) *queueRig {
 		pgxharness.Through(c, r.proxy)
 		c.MaxConns = 1
 		c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+		for _, change := range changes {
+			change(c)
+		}
 	})
 	r.outside = r.db.Pool(t, nil)
 	r.sql("create table notes (id serial, note text not null check (note <> 'bad'))")

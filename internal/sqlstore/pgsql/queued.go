@@ -4,6 +4,9 @@ package pgsql
 
 const epochNow = `date_part('epoch', clock_timestamp())`
 
+// millisLeft is the time until the deadline that LimitQueued has set. It is at least 1, because a timeout of 0 means none.
+const millisLeft = `greatest(ceil((current_setting('ackafter.deadline')::float8 - ` + epochNow + `) * 1000), 1)::integer`
+
 var (
 	// LimitQueued precedes the writes that go with COMMIT, because the client cannot cancel those. It gives them $1 milliseconds,
 	// and keeps a statement_timeout that is shorter.
@@ -11,8 +14,12 @@ var (
   case when current_setting('statement_timeout')::interval not between interval '1 ms' and $1::integer * interval '1 ms'
     then set_config('statement_timeout', $1::integer::text, true) end`)
 
-	// EndQueued follows those writes. It divides by zero if their time has passed: statement_timeout limits each write
-	// separately, and a trigger can catch it. It also does the work of BeforeCommit.
+	// ShortenQueued precedes each of those writes but the first, because statement_timeout starts again for each statement.
+	ShortenQueued = Evaluate(`case when current_setting('statement_timeout')::interval not between interval '1 ms' and ` + millisLeft + ` * interval '1 ms'
+    then set_config('statement_timeout', ` + millisLeft + `::text, true) end`)
+
+	// EndQueued follows those writes. It divides by zero if their time has passed, because a trigger can catch the timeout. It also
+	// does the work of BeforeCommit.
 	EndQueued = Evaluate(`1 / (` + epochNow + ` < current_setting('ackafter.deadline')::float8)::integer, ` + BeforeCommit)
 
 	// BeginAsSession switches to the role and the search_path that SaveSession has saved, and EndAsSession back to the handler's.
