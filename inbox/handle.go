@@ -105,13 +105,8 @@ func (tx *transaction) handle(ctx context.Context, group []*task) error {
 		rolledBack = err
 		return tx.finishFailed(ctx, group, run, err)
 	}
-	// The other messages of a bulk handler have succeeded with the first.
-	for i := 1; i < len(group); i++ {
-		proof, rolledBack = tx.db.Finish(finishCtx, group[i].index, driver.RunSucceeded, messages[i].result)
-		group[i].prove(proof)
-		if rolledBack != nil {
-			return &txError{stage: stageHandler, err: rolledBack}
-		}
+	if rolledBack = tx.finishBulk(finishCtx, group, messages); rolledBack != nil {
+		return &txError{stage: stageHandler, err: rolledBack}
 	}
 	tx.after.Pending = append(tx.after.Pending, pending...)
 	for i, t := range group {
@@ -122,6 +117,18 @@ func (tx *transaction) handle(ctx context.Context, group []*task) error {
 		}
 	}
 	tx.succeeded(group, messages, run.err, from.Run.TakeBacks())
+	return nil
+}
+
+// finishBulk finishes the messages after the first of a bulk handler's group, which have succeeded with that one.
+func (tx *transaction) finishBulk(ctx context.Context, group []*task, messages []*Message) error {
+	for i := 1; i < len(group); i++ {
+		proof, err := tx.db.Finish(ctx, group[i].index, driver.RunSucceeded, messages[i].result)
+		group[i].prove(proof)
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

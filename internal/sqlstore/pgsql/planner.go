@@ -58,10 +58,10 @@ var (
 	// settings, for the handler's deferred triggers.
 	UseHandlerPlanner = UseHandler + `, ` + each(`set_config('NAME', current_setting('ackafter.handler_NAME'), true)`, planner)
 
-	// SuspendHandler is UseSessionByIndex for a handler whose writes are not all sent yet. ResumeHandler undoes it for those writes,
-	// including the change of statement_timeout.
+	// SuspendHandler is UseSessionByIndex for a handler whose writes are not all sent yet.
 	SuspendHandler = Evaluate(each(saveHandlerSetting, []string{"statement_timeout"}) + `, ` + useSessionByIndex)
-	ResumeHandler  = Evaluate(UseHandlerPlanner + `, set_config('statement_timeout', current_setting('ackafter.handler_statement_timeout'), true)`)
+	// ResumeHandler undoes SuspendHandler for those writes, including the change of statement_timeout.
+	ResumeHandler = Evaluate(UseHandlerPlanner + `, set_config('statement_timeout', current_setting('ackafter.handler_statement_timeout'), true)`)
 
 	// useSessionPlanner restores the planner settings that SaveSession has saved.
 	useSessionPlanner = each(`set_config('NAME', current_setting('ackafter.session_NAME'), true)`, planner)

@@ -22,9 +22,10 @@ var (
 	// does the work of BeforeCommit.
 	EndQueued = Evaluate(`1 / (` + epochNow + ` < current_setting('ackafter.deadline')::float8)::integer, ` + BeforeCommit)
 
-	// BeginAsSession switches to the role and the search_path that SaveSession has saved, and EndAsSession back to the handler's.
-	// Unlike ReadIdentity and SetIdentity, they need no response between them.
+	// BeginAsSession switches to the role and the search_path that SaveSession has saved. Unlike ReadIdentity and
+	// SetIdentity, it needs no response before the next statement.
 	BeginAsSession = Evaluate(each(saveHandlerSetting, identity) + `, ` +
 		each(`case when current_setting('NAME') <> current_setting('ackafter.session_NAME') then set_config('NAME', current_setting('ackafter.session_NAME'), true) end`, identity))
+	// EndAsSession switches back to the handler's role and search_path.
 	EndAsSession = Evaluate(UseHandler)
 )
