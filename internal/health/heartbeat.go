@@ -155,7 +155,8 @@ func (r *Heartbeat) beat(ctx context.Context) error {
 	}
 	sweep := r.swept.IsZero() || time.Since(r.swept) > sweepInterval
 	err := r.Store.SaveInstances(ctx, own, sweep)
-	if err == nil || errors.Is(err, context.Canceled) { // A stop may have interrupted it after its commit.
+	// A stop may have interrupted the write after its commit. A driver can report that with any error, such as a broken connection.
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
 		r.saved = own
 	}
 	if err != nil {

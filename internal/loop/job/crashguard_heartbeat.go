@@ -31,7 +31,7 @@ const (
 // heartbeats is what a CrashGuard remembers from one heartbeat to the next. Only the heartbeat uses it, so it needs no
 // lock.
 type heartbeats struct {
-	registered bool      // a heartbeat has succeeded
+	registered bool      // a heartbeat has succeeded, or the stop has interrupted one that may have
 	failing    bool      // the log says that heartbeats fail
 	kept       []string  // crashed Runs whose records stay until the stop; see suspicion.passedOver
 	trustAfter time.Time // before then, the age of other heartbeats means nothing
@@ -77,6 +77,7 @@ func (g *CrashGuard) beat(ctx context.Context) {
 	defer cancel()
 	runs, err := g.cfg.Store.Beat(ctx, g.cfg.Consumer, g.self)
 	if err != nil {
+		g.beats.registered = g.beats.registered || errors.Is(ctx.Err(), context.Canceled)
 		// The loop itself logs an outage.
 		if ctx.Err() == nil && g.cfg.DB.Classify(err) == driver.ClassMessage && !g.beats.failing {
 			g.beats.failing = true

@@ -52,6 +52,31 @@ func startGuard(t *testing.T, table *crashTable) *CrashGuard {
 	return guard
 }
 
+// interruptedTable stores a heartbeat, but the stop comes before its response.
+type interruptedTable struct {
+	crashTable
+	stop context.CancelFunc
+}
+
+func (c *interruptedTable) Beat(ctx context.Context, _ string, run driver.RunRecord) ([]driver.RunRecord, error) {
+	c.runs = append(c.runs, run)
+	c.stop()
+	return nil, ctx.Err()
+}
+
+func TestStopDuringTheFirstHeartbeatIsNoCrash(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	table := &interruptedTable{stop: stop}
+	guard := NewCrashGuard(CrashGuardConfig{Env: quietEnv(), Store: table, MaxCrashes: 3, Workers: 2, BatchSize: 1})
+	guard.Start(ctx)
+	guard.Close(ctx)
+	if len(table.runs) > 0 {
+		t.Error("the Run's record is left, which the next Run takes for a crash")
+	}
+}
+
 func TestSuspects(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
