@@ -118,13 +118,20 @@ func (p *pollTracer) awaitRests(t *testing.T, n int, long bool, polls ...string)
 const heldLane = `insert into inbox_outbox (destination, lane, message_id, created_at, attempts, retry_at)
 values ('orders', 1, 'refused', now(), 1, now() + interval '1 day'), ('orders', 1, 'behind', now(), 0, null)`
 
+// waitingLane makes the consumer send polls of its own. Without it, the search that a process's consumers share replaces
+// them, as it does here for the copies.
+const waitingLane = `insert into inbox_parked (consumer, message_key, lane, state, reason, next_attempt_at)
+values ('billing', 'failed', 'A', 'retry', 'failed', now() + interval '1 day'), ('billing', 'behind', 'A', 'waiting', 'lane', 'infinity')`
+
 func startPolls(t *testing.T) *pollTracer {
 	tracer := &pollTracer{isSlow: func(string) bool { return false }, ended: map[string]time.Time{}, rests: map[string][]time.Duration{}}
 	pool := pgtest.Schema(t, pgtest.URL(t, pgtest.Postgres)).Pool(t, func(c *pgxpool.Config) {
 		c.ConnConfig.Tracer = tracer
 		c.MaxConns = 16
 	})
-	kit.OrFatal(pool.Exec(t.Context(), heldLane))(t)
+	for _, statement := range []string{heldLane, waitingLane} {
+		kit.OrFatal(pool.Exec(t.Context(), statement))(t)
+	}
 	store := kit.OrFatal(inboxpgx.New(pool))(t)
 	quiet := slog.New(slog.DiscardHandler)
 	const interval = 100 * time.Millisecond
