@@ -376,6 +376,7 @@ func everything(t *testing.T, r *rig) {
 		second(r.Watch(fixed{Consumer: "outbox", Runs: 1, Outbox: make([]inbox.OutboxHealth, 1)})),
 		second(r.WatchParked("c", func(context.Context) (inboxotel.Parked, error) { return inboxotel.Parked{}, nil })),
 		second(r.WatchLag("c", func() []inboxotel.Lag { return []inboxotel.Lag{{Source: m.Source}} })),
+		second(recorder.WatchSchedules(func() map[string]time.Duration { return map[string]time.Duration{"c": 0} })),
 	} {
 		if err != nil {
 			t.Fatal(err)
