@@ -25,7 +25,7 @@ import (
 var tables = []string{
 	"inbox", "inbox_actions", "inbox_bindings", "inbox_called_keys", "inbox_checkpoints", "inbox_consumers", "inbox_guard", "inbox_guard_target", "inbox_horizons", "inbox_instances",
 	"inbox_losses", "inbox_marks", "inbox_notices", "inbox_outbox", "inbox_outbox_leases", "inbox_parked", "inbox_pauses", "inbox_purges",
-	"inbox_repair_keys", "inbox_repairs", "inbox_replays", "inbox_rereads", "inbox_runs", "inbox_scheduled", "inbox_schema", "inbox_starts", "inbox_steps",
+	"inbox_repair_keys", "inbox_repairs", "inbox_replays", "inbox_rereads", "inbox_runs", "inbox_scheduled", "inbox_schedules", "inbox_schema", "inbox_starts", "inbox_steps",
 }
 
 func TestSQLiteThroughGoose(t *testing.T) {
