@@ -1,14 +1,17 @@
 package ackafter_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/sqlstate"
 	"github.com/ackafter/ackafter/outbox"
 )
 
@@ -35,33 +38,50 @@ func TestAtSetsATimerForATime(t *testing.T) {
 	})
 }
 
-// The transactions have the server's isolation level, which on MySQL locks gaps.
-func TestCancelAndAfterDoNotDeadlock(t *testing.T) {
+// The transactions have the server's isolation level, which on MySQL locks gaps. If Cancel locked one, most of them would deadlock.
+// A few still can: InnoDB locks the next entry of a unique index when it inserts an id that was deleted shortly before.
+func TestCancelAndAfterRarelyDeadlock(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(r *rig) {
 		job := r.newApp().Job("expiry", note, nil)
 		const callers, rounds = 8, 12
+		cancelAndSet := func(canceled, id string, wantFound bool) error {
+			tx := must(r.db.BeginTx(r.Context(), nil))
+			defer func() { _ = tx.Rollback() }()
+			found, err := job.Cancel(r.Context(), tx, "", canceled)
+			if err != nil {
+				return err
+			}
+			if found != wantFound {
+				r.Errorf("Cancel of %q returned %v", canceled, found)
+			}
+			if err := job.After(r.Context(), tx, "", id, time.Hour, ""); err != nil {
+				return err
+			}
+			return tx.Commit()
+		}
+		var deadlocks atomic.Int64
 		var running sync.WaitGroup
 		for caller := range callers {
 			running.Go(func() {
 				for round := range rounds {
 					// The canceled timer is missing, missing under the id that is then set, or stored under that id.
-					id := fmt.Sprint(round/3, "-", round%3/2+round%3%2, "-", caller)
+					id := fmt.Sprint(round/3, "-", round%3%2, "-", caller)
 					canceled := []string{"other" + id, id, id}[round%3]
-					r.commit(func(tx *sql.Tx) error {
-						found, err := job.Cancel(r.Context(), tx, "", canceled)
-						if err == nil && found != (round%3 == 2) {
-							r.Errorf("Cancel of %q returned %v", canceled, found)
-						}
-						if err != nil {
-							return err
-						}
-						return job.After(r.Context(), tx, "", id, time.Hour, "")
-					})
+					err := cancelAndSet(canceled, id, round%3 == 2)
+					for ; sqlstate.Equivalent(err) == "40P01"; deadlocks.Add(1) {
+						err = cancelAndSet(canceled, id, round%3 == 2)
+					}
+					if err != nil {
+						r.Error(err)
+					}
 				}
 			})
 		}
 		running.Wait()
+		if n := deadlocks.Load(); n > callers*rounds/8 {
+			r.Errorf("%d deadlocks in %d transactions", n, callers*rounds)
+		}
 		if n := r.count("inbox_scheduled"); n != callers*rounds*2/3 {
 			r.Errorf("%d timers are left", n)
 		}
@@ -102,6 +122,36 @@ func TestATransactionSeesATimerThatIsNewerThanItsSnapshot(t *testing.T) {
 		r.start(app)
 		r.awaitJobs()
 		r.wantBookings("/due /kept /new /next")
+	})
+}
+
+// On MySQL, a look-up in the unique index stops at the snapshot's deleted timer, and misses the transaction's own row with that id.
+func TestATransactionIgnoresATimerThatIsGoneSinceItsSnapshot(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(r *rig) {
+		app := r.newApp()
+		job := app.Job("expiry", note, nil)
+		r.after(job, "", "gone", time.Hour, "gone")
+		r.after(job, "", "set again", time.Hour, "first")
+		tx := r.beginWithSnapshot()
+		defer func() { _ = tx.Rollback() }()
+		r.wantCanceled(job, "", "gone", true)
+		r.wantCanceled(job, "", "set again", true)
+		r.after(job, "", "set again", time.Hour, "second")
+		if must(job.Cancel(r.Context(), tx, "", "gone")) {
+			r.Error("Cancel has found a timer that is gone")
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), 20*time.Second)
+		defer cancel()
+		if err := errors.Join(job.After(ctx, tx, "", "set again", 0, "third"), tx.Commit()); err != nil {
+			r.Fatal(err)
+		}
+		if n := r.count("inbox_scheduled"); n != 1 {
+			r.Errorf("%d timers are stored, want 1", n)
+		}
+		r.start(app)
+		r.awaitJobs()
+		r.wantBookings("/third")
 	})
 }
 

@@ -68,7 +68,7 @@
 //
 // These locks can cause waits:
 //
-//   - Above READ COMMITTED, the Cancel of an outbox or a job locks a gap. Two handlers that cancel and then schedule
+//   - Above READ COMMITTED, the Cancel of a scheduled message locks a gap. Two handlers that cancel and then schedule
 //     can deadlock and run again, so make both calls last in the handler.
 //   - Above READ COMMITTED, a wait for a locked key can also block new neighboring keys. Run long transactions that
 //     call Store.Claim at READ COMMITTED.

@@ -12,6 +12,9 @@ import (
 // and two transactions that have locked the same gap deadlock when both insert into it. Only an INSERT sees every timer without
 // such a lock.
 //
+// A plain query in the unique index of the timers also misses the transaction's own row, if the snapshot has an older row with
+// that id. So the statements that look for an own row use the index of message ids.
+//
 // In the SQL, @ precedes a table's name, and braces hold a macro; see internal/sqlstore/macros.md.
 
 // replaceOrRelease ends the INSERT of a timer. If another timer has the id and is due, that timer only loses its id. Otherwise it
@@ -38,7 +41,7 @@ func setTimer(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) e
 		return err
 	}
 	// If the upsert has only released the id, the timer is not stored, and the caller tries again.
-	return run(ctx, statement(`select count(*) from @inbox_scheduled {indexed-by inbox_scheduled_timer}
+	return run(ctx, statement(`select count(*) from @inbox_scheduled {indexed-by inbox_scheduled_message}
 where tenant = $1 and destination = $2 and timer_id = $12 and message_id = $4`, st.Args...).Scan(st.Affected))
 }
 
@@ -47,15 +50,20 @@ where tenant = $1 and destination = $2 and timer_id = $12 and message_id = $4`, 
 const probeTimer = `insert into @inbox_scheduled (tenant, destination, timer_id, lane, message_id, created_at, due_at) values ($1, $2, $3, 0, '', 0, 0)
 on conflict (tenant, destination, timer_id) do nothing`
 
+// deletePlaceholder deletes the row that probeTimer has inserted, if any.
+var deletePlaceholder = sqlstore.Change{
+	Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_message}`,
+	Where: `tenant = $1 and destination = $2 and timer_id = $3 and message_id = ''`,
+}
+
 // cancelTimer deletes a timer by its primary key. If the snapshot has none, it looks for a newer one with probeTimer. A row with
 // the id exists after that, so the DELETE locks no gap.
 func cancelTimer(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) error {
 	if err := changeRows(ctx, run, st); err != nil || *st.Affected > 0 {
 		return err
 	}
-	placeholder := sqlstore.Change{Table: st.Change.Table, As: "o", Hint: st.Change.Hint, Where: `tenant = $1 and destination = $2 and timer_id = $3 and message_id = ''`}
 	var inserted int
-	if err := run(ctx, statement(probeTimer, st.Args...), placeholder.With(st.Args...).Count(&inserted)); err != nil || inserted > 0 {
+	if err := run(ctx, statement(probeTimer, st.Args...), deletePlaceholder.With(st.Args...).Count(&inserted)); err != nil || inserted > 0 {
 		return err
 	}
 	return run(ctx, st)
