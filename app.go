@@ -133,7 +133,7 @@ func (a *App[Tx]) add(p *part, mistakes ...error) {
 	defer a.mu.Unlock()
 	if other := a.find(p.name); other != nil {
 		advice := "to share it, see AlsoConsume and Middleware"
-		if p.kind == kindJob || p.kind == kindSchedule {
+		if p.runsJobs() {
 			advice = "choose another name"
 		}
 		mistakes = append(mistakes, fmt.Errorf("the name belongs to an earlier %s, so one handler would take the other's keys and parked messages; %s", other.kind, advice))

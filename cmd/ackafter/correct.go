@@ -74,7 +74,7 @@ func (p *program) deadCorrectCommand() *cobra.Command {
 				// A later message of the same lane may have run since, which leaves this one a dead letter (it is
 				// overtaken). If the row is gone, the message has run.
 				if after, err := db.admin.GetParked(ctx, id); err == nil {
-					if isOvertaken(after) {
+					if operations.IsOvertaken(after) {
 						p.warnings = append(p.warnings, fmt.Sprintf("a later message of its lane has overtaken it, so it runs only after `ackafter dead retry --overtaken %d`", id))
 						return p.show(&changedView{Action: "corrected", Count: 1})
 					}

@@ -12,6 +12,7 @@ import (
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/cli"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/operations"
 	"github.com/ackafter/ackafter/internal/replay/file"
 	"github.com/ackafter/ackafter/internal/text/display"
 )
@@ -67,7 +68,7 @@ func newParkedEntry(r *driver.ParkedRecord) parkedEntry {
 		ParkedAt: cli.JSONTime(r.ParkedAt), UpdatedAt: cli.JSONTime(r.UpdatedAt), NextAttempt: cli.JSONTime(r.NextAttempt),
 		LeasedUntil: cli.JSONTime(r.LeasedUntil), Died: cli.JSONTime(r.Died), CopyAt: cli.JSONTime(r.CopyAt), CopiedAt: cli.JSONTime(r.CopiedAt), Worker: r.Worker, Lane: r.Lane,
 		Source: m.Source, MessageID: m.ID, MessageTime: cli.JSONTime(m.Time), EventTime: cli.JSONTime(r.EventTime),
-		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(m.Position), Overtaken: isOvertaken(r),
+		Fingerprint: hex.EncodeToString(r.Fingerprint), Position: cli.JSONPosition(m.Position), Overtaken: operations.IsOvertaken(r),
 	}
 }
 
@@ -92,11 +93,9 @@ func messageOf(r *driver.ParkedRecord) *broker.Message {
 	return r.Message
 }
 
-func isOvertaken(r *driver.ParkedRecord) bool { return r.State == driver.ParkedDead && r.Overtaken }
-
 // parkedState returns the state of a row for people.
 func parkedState(r *driver.ParkedRecord) string {
-	if isOvertaken(r) {
+	if operations.IsOvertaken(r) {
 		return string(r.State) + ", overtaken"
 	}
 	return string(r.State)
@@ -194,7 +193,7 @@ func writeParked(w io.Writer, r *driver.ParkedRecord, now time.Time, withBody bo
 	t.field("tenant", r.Tenant)
 	t.field("key", r.MessageKey)
 	t.field("state", parkedState(r))
-	if isOvertaken(r) {
+	if operations.IsOvertaken(r) {
 		t.field("to decide", display.Overtaken)
 	}
 	t.field("reason", string(r.Reason))

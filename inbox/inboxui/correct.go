@@ -97,7 +97,7 @@ func postCorrect(ctx context.Context, r *request) (next string, err error) {
 			key, err := r.admin.As(r.user, note).CorrectAndLocate(ctx, p, body)
 			next = withNotice(keyLink(key), "correct", 1, 0)
 			// A later message of the same lane has already run, so a retry needs its own confirmation.
-			if p.State == driver.ParkedDead && p.Overtaken {
+			if operations.IsOvertaken(p) {
 				next = withNotice(messageLink("message", p.ID), "correct-overtaken", 1, 0)
 			}
 			return 1, err

@@ -166,7 +166,7 @@ func parkedEvent(p *driver.ParkedRecord, now time.Time) event {
 		e.Title = "Parked for another attempt"
 		e.Facts = []fact{{"Next attempt", display.Moment(p.NextAttempt, now)}}
 	}
-	if p.State == driver.ParkedDead && p.Overtaken {
+	if operations.IsOvertaken(p) {
 		e.Title += " (overtaken)"
 		e.Facts = append(e.Facts, fact{"To decide", display.Overtaken})
 	}

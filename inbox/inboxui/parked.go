@@ -55,7 +55,7 @@ func (t stateTab) Links(confirm string, reason inbox.Reason) (l actionLinks) {
 func parkedActions(p *driver.ParkedRecord) actionLinks {
 	tab, _ := tabOf(p.State)
 	links := tab.Links(messageLink("confirm", p.ID), p.Reason)
-	if p.State == driver.ParkedDead && p.Overtaken {
+	if operations.IsOvertaken(p) {
 		links.Retry = extend(links.Retry, "overtaken", "1")
 	}
 	return links

@@ -23,6 +23,9 @@ import (
 // ErrNotCorrectable is wrapped by the error of Admin.Correct if the message or the new body rules a correction out.
 var ErrNotCorrectable = errors.New("the message cannot be corrected")
 
+// IsOvertaken reports whether p is a dead letter after which a later message of its lane has run.
+func IsOvertaken(p *driver.ParkedRecord) bool { return p.State == driver.ParkedDead && p.Overtaken }
+
 // NotRetried is the PastAction.Detail of a correction that has left its message a dead letter. It is a stored format.
 const NotRetried = "not retried, because it is overtaken"
 
@@ -65,7 +68,7 @@ func (a *Admin) correct(ctx context.Context, p *driver.ParkedRecord, body []byte
 		return "", err
 	}
 	action := PastAction{Action: "correct"}
-	staysDead := p.State == driver.ParkedDead && p.Overtaken
+	staysDead := IsOvertaken(p)
 	if staysDead {
 		action.Detail = NotRetried
 	}

@@ -45,31 +45,35 @@ type parkedAnswer struct {
 	cost      retry.Poll // of one consumer's share of the search
 }
 
+// hasParkedRow is the condition that a consumer has a parked row p that meets where. It reads one entry of the index, whose
+// order must be that of order.
+func hasParkedRow(consumer, index, where, order string) string {
+	return `(select 1 from @inbox_parked as p {force-index ` + index + `} where p.consumer = ` + consumer + ` and ` + where +
+		` order by ` + order + ` limit 1) is not null`
+}
+
+// hasPendingRow is hasParkedRow for a pending row. lane is {has-lane} or {no-lane}, and due is a further condition or empty.
+func hasPendingRow(consumer, lane, due string) string {
+	return hasParkedRow(consumer, `inbox_parked_due`, lane+` and `+IsPending+due, dueAt)
+}
+
 // hasRowDueSoon is the condition that a consumer has a pending row that is held, waits in a lane, or is due within $2
-// microseconds. Each subquery reads one entry of the index.
+// microseconds.
 func hasRowDueSoon(consumer string) string {
-	first := func(lane, due string) string {
-		return `(select 1 from @inbox_parked as p {force-index inbox_parked_due} where p.consumer = ` + consumer + ` and ` + lane + ` and ` + IsPending +
-			due + ` order by ` + dueAt + ` limit 1) is not null`
-	}
 	const andSoon = ` and ` + dueAt + ` <= {start} + {interval $2}`
-	return first(`{no-lane}`, andSoon) + "\n  or " + first(`{has-lane}`, andSoon) + "\n  or " + first(`{has-lane}`, andWaiting)
+	return hasPendingRow(consumer, `{no-lane}`, andSoon) + "\n  or " + hasPendingRow(consumer, `{has-lane}`, andSoon) +
+		"\n  or " + hasPendingRow(consumer, `{has-lane}`, andWaiting)
 }
 
 // hasDueCopy is the condition that the copy of one of a consumer's dead letters is due.
 func hasDueCopy(consumer string) string {
-	return `(select 1 from @inbox_parked as p {force-index inbox_parked_copies} where p.consumer = ` + consumer +
-		` and p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start} order by p.copy_at limit 1) is not null`
+	return hasParkedRow(consumer, `inbox_parked_copies`, `p.copy_at is not null and p.state = 'dead' and p.copy_at <= {start}`, `p.copy_at`)
 }
 
 // hasAnyRow is the condition that a consumer has a parked row in any state.
 func hasAnyRow(consumer string) string {
-	first := func(index, where, order string) string {
-		return `(select 1 from @inbox_parked as p {force-index ` + index + `} where p.consumer = ` + consumer + ` and ` + where +
-			` order by ` + order + ` limit 1) is not null`
-	}
-	return first(`inbox_parked_due`, `{no-lane} and `+IsPending, dueAt) + "\n  or " + first(`inbox_parked_due`, `{has-lane} and `+IsPending, dueAt) +
-		"\n  or " + first(`inbox_parked_dead`, isDeadOrDiscarded, diedAt)
+	return hasPendingRow(consumer, `{no-lane}`, "") + "\n  or " + hasPendingRow(consumer, `{has-lane}`, "") +
+		"\n  or " + hasParkedRow(consumer, `inbox_parked_dead`, isDeadOrDiscarded, diedAt)
 }
 
 // mayHaveDueRows is false if the consumer has no row to lease or to release before its next periodic poll.

@@ -7,16 +7,20 @@ const epochNow = `date_part('epoch', clock_timestamp())`
 // millisLeft is the time until the deadline that LimitQueued has set. It is at least 1, because a timeout of 0 means none.
 const millisLeft = `greatest(ceil((current_setting('ackafter.deadline')::float8 - ` + epochNow + `) * 1000), 1)::integer`
 
+// limitStatements returns the expression that sets statement_timeout to millis, unless a shorter one is set.
+func limitStatements(millis string) string {
+	return `case when current_setting('statement_timeout')::interval not between interval '1 ms' and ` + millis + ` * interval '1 ms'
+    then set_config('statement_timeout', ` + millis + `::text, true) end`
+}
+
 var (
 	// LimitQueued precedes the writes that go with COMMIT, because the client cannot cancel those. It gives them $1 milliseconds,
 	// and keeps a statement_timeout that is shorter.
 	LimitQueued = Evaluate(`set_config('ackafter.deadline', (` + epochNow + ` + $1::integer / 1000::float8)::text, true),
-  case when current_setting('statement_timeout')::interval not between interval '1 ms' and $1::integer * interval '1 ms'
-    then set_config('statement_timeout', $1::integer::text, true) end`)
+  ` + limitStatements(`$1::integer`))
 
 	// ShortenQueued precedes each of those writes but the first, because statement_timeout starts again for each statement.
-	ShortenQueued = Evaluate(`case when current_setting('statement_timeout')::interval not between interval '1 ms' and ` + millisLeft + ` * interval '1 ms'
-    then set_config('statement_timeout', ` + millisLeft + `::text, true) end`)
+	ShortenQueued = Evaluate(limitStatements(millisLeft))
 
 	// EndQueued follows those writes. It divides by zero if their time has passed, because a trigger can catch the timeout. It also
 	// does the work of BeforeCommit.
