@@ -117,12 +117,16 @@ func (m *Message) record(id string, from handling.Cause, trace broker.Headers) d
 	if cause, hasPath := webhookCause(from); hasPath {
 		headers = append(headers, broker.Header{Name: HeaderCause, Value: []byte(cause)})
 	}
-	return driver.OutboxRecord{
+	row := driver.OutboxRecord{
 		Lane:   hashLane(cmp.Or(m.Lane, string(m.Key), ownLane(id))),
 		Tenant: tenantOf(m.Tenant, from), Consumer: from.Consumer, MessageKey: from.MessageKey,
 		Destination: m.Destination,
 		Message:     broker.Message{ID: id, Key: m.Key, Headers: headers, Body: m.Body},
 	}
+	if from.Consumer != "" && from.Tenant != row.Tenant {
+		row.CauseTenant = new(from.Tenant)
+	}
+	return row
 }
 
 // ownLane returns the name of the lane of a message without Key and Lane, which no other message shares. The name

@@ -330,6 +330,29 @@ func TestRepairOfUndoneKeysSetsTimersAgain(t *testing.T) {
 	})
 }
 
+// The keys of "billing" have no tenant, but their timers name one.
+func TestTimersOfAnotherTenantBelongToTheirKey(t *testing.T) {
+	t.Parallel()
+	onEachPayroll(t, func(t *testing.T, p *payroll) {
+		sets := func(name string) sending {
+			return func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+				return p.payout.After(ctx, tx, "acme", m.MessageKey, day, name+" "+m.MessageKey)
+			}
+		}
+		p.sends(sets("wrong"))
+		source := p.first("repaired", "undone")
+		p.plan(source).expect(t, exitOK, "job:payout")
+
+		p.operate("forget", "--undo", "undone", "--consumer", "billing", "--note", "why", "--yes").expect(t, exitOK, "1 unpublished")
+
+		p.sends(sets("right"))
+		p.plan(source).expect(t, exitOK)
+		p.mustRun(1, "--resend", "payout")
+		p.fireTimers()
+		p.wantEffects("payout right repaired")
+	})
+}
+
 // A second correction uses the same take-back.
 func TestTakeBackSendsNewMessages(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter/inbox/inboxsql"
 	"github.com/ackafter/ackafter/internal/testutil/mysqltest"
 	"github.com/ackafter/ackafter/keyfunc"
+	"github.com/ackafter/ackafter/outbox"
 )
 
 // tenantService is a real consumer whose messages name their tenant.
@@ -178,4 +180,30 @@ func TestRepairFlags(t *testing.T) {
 			t.Errorf("%s: exit code %d: %s", line, o.code, o.stderr)
 		}
 	}
+}
+
+// Two tenants have the key 77. Their handlers add messages without a tenant, of which one has been scheduled and is now due.
+func TestUndoAndErasureFindMessagesByTheTenantOfTheirCause(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		term.must("migrate", "up")
+		store := term.sqlStore()
+		box, err := outbox.New(store, nil)
+		noError(t, err)
+		consumer, err := inbox.New(store, "billing", keyfunc.JSON("orderId"), func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+			message := outbox.Message{Destination: "orders", Tenant: outbox.NoTenant, Key: []byte(m.Tenant)}
+			_, due := box.Schedule(ctx, tx, pinned.AddDate(-1, 0, 0), message)
+			_, later := box.ScheduleAfter(ctx, tx, day, message)
+			return errors.Join(due, later, box.Add(ctx, tx, message))
+		}, &inbox.Config{Logger: quiet(), Tenant: func(m *broker.Message) (string, error) { return string(m.Key), nil }})
+		noError(t, err)
+		tenantService{t, consumer}.expect(inbox.FirstAttempt, "77", "acme", "globex", "initech", "")
+		_, err = store.MoveScheduled(t.Context(), "orders", 10)
+		noError(t, err)
+
+		term.confirmed("forget --undo 77 --consumer billing --tenant acme").expect(t, exitOK, "3 unpublished")
+		term.confirmed("forget --undo 77 --consumer billing").expect(t, exitOK, "3 unpublished")
+		term.confirmed("forget 77 --tenant globex").expect(t, exitOK, "3 outbox messages")
+		term.ledger().wantTexts("select broker_key from inbox_outbox union all select broker_key from inbox_scheduled", "initech", "initech", "initech")
+	})
 }

@@ -20,7 +20,7 @@ const OutboxBuckets = 16
 // OutboxWriter stores messages in the caller's transaction.
 type OutboxWriter[Tx any] interface {
 	// AddOutbox inserts rows in tx with ascending ids. It stores Tenant, Consumer, MessageKey,
-	// Destination, Lane, JobKey, and the message's ID, Key, Headers and Body. The caller has validated
+	// CauseTenant, Destination, Lane, JobKey, and the message's ID, Key, Headers and Body. The caller has validated
 	// them. The error wraps ErrNoSchema if the outbox table is missing.
 	AddOutbox(ctx context.Context, tx Tx, rows []OutboxRecord) error
 
@@ -131,6 +131,9 @@ type OutboxRecord struct {
 	// Key holds the row's tenant, and the consumer and key of the message that caused it, if any. A
 	// long key is returned in its stored form.
 	Key
+	// CauseTenant is the tenant of the causing message if that differs from the row's, and nil otherwise. The store uses it to
+	// find the rows of a key, and does not return it.
+	CauseTenant *string
 	Destination string
 	// Message has ID, Key, Headers and Body. Its Time is when the row was added.
 	Message broker.Message
@@ -243,7 +246,8 @@ type OutboxFilter struct {
 	Destination string
 	// BrokerKey is the message's own key.
 	BrokerKey []byte
-	// Key is the tenant, and the consumer and key of the causing message. Empty parts match every row.
+	// Key is the tenant, and the consumer and key of the causing message. Empty parts match every row. With a
+	// MessageKey, the tenant may also be that of the causing message.
 	Key
 	// Prefix applies to Key.MessageKey as in EraseRequest.
 	Prefix bool

@@ -311,8 +311,8 @@ func (d *RepairDraft) readWork(ctx context.Context, planned []PlannedMessage, su
 		// conditions are shared with Undo, and only select rows by key.
 		err := d.admin.read(ctx,
 			statement(`select count(*) from @inbox_steps where `+undoneRows("inbox_steps")+` and `+sqlstore.HasCalled, args...).Scan(&calls),
-			statement(`select count(*) from @inbox_outbox where `+ofUndoneKeys, args...).Scan(&unsent),
-			statement(`select message_key, message_id, destination from @inbox_scheduled where `+ofUndoneKeys, args...).Each(func(rows sqlstore.Rows) error {
+			statement(`select count(*) from @inbox_outbox where `+causedByKeys, args...).Scan(&unsent),
+			statement(`select message_key, message_id, destination from @inbox_scheduled where `+causedByKeys, args...).Each(func(rows sqlstore.Rows) error {
 				var key, id, destination string
 				err := rows.Scan(&key, &id, &destination)
 				sum.Waiting[destination]++

@@ -83,6 +83,8 @@ func (r *UndoRequest) key(messageKey string) inbox.Key {
 // These conditions take the arguments that undoing.args returns.
 const (
 	ofUndoneKeys = `tenant = $1 and consumer = $2 and message_key {in-texts $3} {replan}`
+	// causedByKeys is for the outbox and the scheduled messages.
+	causedByKeys = sqlstore.CauseTenant + ` = $1 and consumer = $2 and message_key {in-texts $3} {replan}`
 	// A discarded conflict stays, so that its body still cannot run under the key.
 	isUndoneDiscard = `state = 'discarded' and reason <> '` + string(inbox.ReasonConflict) + `'`
 )
@@ -151,8 +153,8 @@ func (u *undoing) undoPage(ctx context.Context, keys []string) {
 		u.delete(ctx, table, undoneRows(table), handled)
 	}
 	for _, table := range outboxTables {
-		u.tx.Outbox += u.count(ctx, table, ofUndoneKeys, handled)
-		u.delete(ctx, table, ofUndoneKeys, handled)
+		u.tx.Outbox += u.count(ctx, table, causedByKeys, handled)
+		u.delete(ctx, table, causedByKeys, handled)
 	}
 	u.delete(ctx, "inbox_parked", undoneRows("inbox_parked")+` and `+isUndoneDiscard, discarded)
 	u.delete(ctx, "inbox_starts", undoneRows("inbox_starts"), all)

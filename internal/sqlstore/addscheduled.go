@@ -15,14 +15,14 @@ import (
 const (
 	// insertScheduled lacks its last value, the due time, and the closing parenthesis.
 	insertScheduled = `insert into @inbox_scheduled (` + insertedColumns + `, has_own_id, timer_id, due_at)
-values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, {now}, $11, $12, `
+values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, {now}, $12, $13, `
 
 	// replaceTimer ends that INSERT, so that it overwrites a timer with the same id unless that timer is due. Citus allows no
 	// clock in the condition. The timer may have been added after this statement began, so its own time counts too.
 	replaceTimer = `
 on conflict (tenant, destination, timer_id) do update set lane = excluded.lane, message_id = excluded.message_id,
   headers = excluded.headers, body = excluded.body, consumer = excluded.consumer, message_key = excluded.message_key,
-  job_key = excluded.job_key, created_at = excluded.created_at, due_at = excluded.due_at
+  job_key = excluded.job_key, cause_tenant = excluded.cause_tenant, created_at = excluded.created_at, due_at = excluded.due_at
 where inbox_scheduled.due_at > excluded.created_at and inbox_scheduled.due_at > inbox_scheduled.created_at`
 
 	// isTimer selects the timer of tenant $1 and destination $2 that has the id $3.
@@ -47,10 +47,10 @@ func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxR
 	if r.Mode == driver.ReviseOnly {
 		return asSession(ctx, d, run, "", revise(r))
 	}
-	dueAt := `{start} + {interval $13}` // Without a delay, the row is then due no later than its created_at.
+	dueAt := `{start} + {interval $14}` // Without a delay, the row is then due no later than its created_at.
 	due := r.DueIn.Microseconds()
 	if !r.DueAt.IsZero() {
-		dueAt = `{time $13}`
+		dueAt = `{time $14}`
 		due = r.DueAt.Add(time.Microsecond - 1).UnixMicro() // Rounding down would send it early.
 	}
 	sql := insertScheduled + dueAt + `)`
@@ -65,8 +65,9 @@ func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxR
 	// MySQL tries this UPDATE before the upsert, which would lock index gaps.
 	upsert.Change = &Change{
 		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`,
-		Where: `tenant = $1 and destination = $2 and timer_id = $12 and due_at > {now}`,
-		Set:   `lane = $3, message_id = $4, headers = $6, body = $7, consumer = $8, message_key = $9, job_key = $10, created_at = {now}, due_at = ` + dueAt,
+		Where: `tenant = $1 and destination = $2 and timer_id = $13 and due_at > {now}`,
+		Set:   `lane = $3, message_id = $4, headers = $6, body = $7, consumer = $8, message_key = $9, job_key = $10, cause_tenant = $11,
+  created_at = {now}, due_at = ` + dueAt,
 	}
 	// The upsert stores nothing if it meets a due timer that another transaction had not committed when releaseTimerID ran.
 	// It has then locked that timer, so the second round succeeds.
@@ -83,7 +84,7 @@ func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxR
 // scheduled. It finds that row by its timer id, or else by its message id. The row must have been added by the handler
 // of the same message as r.
 func revise(r *driver.OutboxRecord) Statement {
-	const hasCause = ` and {filter consumer = $4 and message_key = $5}`
+	const hasCause = ` and {filter consumer = $4 and message_key = $5 and ` + CauseTenant + ` = coalesce($11, tenant)}`
 	change := Change{
 		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`, Where: isTimer + hasCause,
 		Set: `lane = $6, broker_key = $7, headers = $8, body = $9, job_key = $10`,
@@ -94,7 +95,7 @@ func revise(r *driver.OutboxRecord) Statement {
 	}
 	m := &r.Message
 	return change.With(r.Tenant, r.Destination, cmp.Or(r.TimerID, m.ID), r.Consumer, column.Key(r.MessageKey), r.Lane, m.Key, column.EncodeHeaders(m.Headers), m.Body,
-		column.Key(r.JobKey))
+		column.Key(r.JobKey), r.CauseTenant)
 }
 
 // CancelScheduled implements driver.OutboxWriter.CancelScheduled. It reports whether it has deleted a row. If a relay

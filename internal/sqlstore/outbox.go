@@ -31,12 +31,16 @@ var chunkSizes = []int{64, 16, 4, 1}
 const maxChunkBytes = 1 << 20
 
 // insertedColumns are the columns of a new row. insertedArgs returns the values for all of them except created_at.
-const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, job_key, created_at`
+const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, job_key, cause_tenant, created_at`
+
+// CauseTenant is the tenant of the message that has caused a row of inbox_outbox or inbox_scheduled. The row's own tenant can be
+// another, because a handler may name one for a timer, a keyed job or a message.
+const CauseTenant = `coalesce(cause_tenant, tenant)`
 
 // insertedArgs returns the values of a row whose keys are in their stored form.
 func insertedArgs(r *driver.OutboxRecord) []any {
 	m := &r.Message
-	return []any{r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body, r.Consumer, r.MessageKey, r.JobKey}
+	return []any{r.Tenant, r.Destination, r.Lane, m.ID, m.Key, column.EncodeHeaders(m.Headers), m.Body, r.Consumer, r.MessageKey, r.JobKey, r.CauseTenant}
 }
 
 // addedArgs is insertedArgs for a row that has its keys in full.
@@ -52,8 +56,8 @@ type outboxInsert map[int]string
 var (
 	// insertAdded is for new messages. insertMoved is for scheduled messages that have become due, and takes their
 	// created_at as an argument.
-	insertAdded = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, {now})`)
-	insertMoved = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, {time $})`)
+	insertAdded = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, $, {now})`)
+	insertMoved = newOutboxInsert(`($, $, $, $, $, $, $, $, $, $, $, {time $})`)
 )
 
 // newOutboxInsert builds the texts from the VALUES tuple of one row. It numbers each $ in the tuple.
@@ -434,14 +438,21 @@ from @inbox_outbox group by destination order by destination`), func(b *driver.O
 func outboxCondition(f *driver.OutboxFilter) *condition {
 	where := newCondition()
 	where.equal("o.destination", f.Destination)
-	where.equal("o.tenant", f.Tenant)
+	isOfKey := f.Tenant != "" && f.MessageKey != ""
+	if !isOfKey {
+		where.equal("o.tenant", f.Tenant)
+	}
 	keys := where.nested(func(cause *condition) {
+		if isOfKey {
+			cause.and(cause.arg(f.Tenant) + ` in (o.tenant, o.cause_tenant)`)
+		}
 		cause.equal("o.consumer", f.Consumer)
 		cause.messageKeys("o.message_key", f.MessageKey, f.Prefix)
 	})
 	if f.AlsoJobKey {
 		keys += ` or ` + where.nested(func(own *condition) {
 			own.and(`o.job_key <> ''`)
+			own.equal("o.tenant", f.Tenant)
 			own.messageKeys("o.job_key", f.MessageKey, f.Prefix)
 			if f.Consumer != "" {
 				own.equal("o.destination", driver.JobDestination(f.Consumer))

@@ -111,9 +111,9 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	}
 	rows, err := Query(ctx, run, Change{Table: "inbox_scheduled", As: "o",
 		Where:     `{found-by from @inbox_scheduled as f where f.id {in-ids $1} order by f.id} {filter o.id {in-ids $1}} {route o.due_at <= {start}}`,
-		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, job_key, headers, body`}.With(IDList(ids)),
+		Returning: `id, lane, tenant, consumer, message_key, destination, message_id, broker_key, created_at, due_at, job_key, cause_tenant, headers, body`}.With(IDList(ids)),
 		func(r *driver.OutboxRecord) []any {
-			return append(scheduledDest(r), (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
+			return append(scheduledDest(r), &r.CauseTenant, (*headersColumn)(&r.Message.Headers), (*bytesColumn)(&r.Message.Body))
 		})
 	if err != nil || len(rows) == 0 {
 		return nil, err
@@ -126,6 +126,7 @@ func move(ctx context.Context, d *Dialect, run Runner, ids []int64) ([]driver.Ou
 	for i := range rows {
 		rows[i].Message.Headers = nil
 		rows[i].Message.Body = nil
+		rows[i].CauseTenant = nil
 	}
 	return rows, run(ctx, inserts...)
 }

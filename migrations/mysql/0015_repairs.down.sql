@@ -80,6 +80,18 @@ set @ackafter_ddl = if(exists (select 1 from information_schema.columns
 prepare ackafter_ddl from @ackafter_ddl;
 execute ackafter_ddl;
 deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'cause_tenant'),
+    'alter table inbox_outbox drop column cause_tenant', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_scheduled' and column_name = 'cause_tenant'),
+    'alter table inbox_scheduled drop column cause_tenant', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
 drop table if exists inbox_schedules;
 set @ackafter_ddl = if(exists (select 1 from information_schema.columns
     where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'run_token'),

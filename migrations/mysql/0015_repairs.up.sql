@@ -100,6 +100,20 @@ prepare ackafter_ddl from @ackafter_ddl;
 execute ackafter_ddl;
 deallocate prepare ackafter_ddl;
 
+-- The tenant of the message whose handler has added the row. NULL: the row's own tenant.
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_outbox' and column_name = 'cause_tenant'),
+    'alter table inbox_outbox add column cause_tenant varbinary(200)', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+set @ackafter_ddl = if(not exists (select 1 from information_schema.columns
+    where table_schema = database() and table_name = 'inbox_scheduled' and column_name = 'cause_tenant'),
+    'alter table inbox_scheduled add column cause_tenant varbinary(200)', 'do 0');
+prepare ackafter_ddl from @ackafter_ddl;
+execute ackafter_ddl;
+deallocate prepare ackafter_ddl;
+
 -- One row for each schedule of App.Cron. The transaction that adds a slot's job advances it.
 create table if not exists inbox_schedules (
     name       varbinary(200) not null primary key,

@@ -19,6 +19,8 @@ alter table inbox_parked drop column cause_consumer;
 alter table inbox_parked drop column cause_key;
 alter table inbox_outbox drop column job_key;
 alter table inbox_scheduled drop column job_key;
+alter table inbox_outbox drop column cause_tenant;
+alter table inbox_scheduled drop column cause_tenant;
 drop table inbox_schedules;
 drop index inbox_outbox_jobs;
 alter table inbox_outbox drop column run_token;

@@ -40,6 +40,10 @@ alter table inbox_parked add column cause_key text collate "C";
 alter table inbox_outbox add column job_key text not null default '' collate "C";
 alter table inbox_scheduled add column job_key text not null default '' collate "C";
 
+-- The tenant of the message whose handler has added the row. NULL: the row's own tenant.
+alter table inbox_outbox add column cause_tenant text collate "C";
+alter table inbox_scheduled add column cause_tenant text collate "C";
+
 -- One row for each schedule of App.Cron. The transaction that adds a slot's job advances it.
 create table inbox_schedules (
     name       text        not null collate "C" primary key,

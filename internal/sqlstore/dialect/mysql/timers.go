@@ -21,7 +21,7 @@ import (
 // is replaced. The later assignments see the result of the first.
 var replaceOrRelease = func() string {
 	assignments := []string{`timer_id = if(due_at <= {now}, null, timer_id)`}
-	for name := range strings.FieldsSeq(`lane message_id headers body consumer message_key job_key created_at due_at`) {
+	for name := range strings.FieldsSeq(`lane message_id headers body consumer message_key job_key cause_tenant created_at due_at`) {
 		assignments = append(assignments, name+` = if(timer_id is null, `+name+`, values(`+name+`))`)
 	}
 	return ` on duplicate key update ` + strings.Join(assignments, ", ")
@@ -42,7 +42,7 @@ func setTimer(ctx context.Context, run sqlstore.Runner, st sqlstore.Statement) e
 	}
 	// If the upsert has only released the id, the timer is not stored, and the caller tries again.
 	return run(ctx, statement(`select count(*) from @inbox_scheduled {indexed-by inbox_scheduled_message}
-where tenant = $1 and destination = $2 and timer_id = $12 and message_id = $4`, st.Args...).Scan(st.Affected))
+where tenant = $1 and destination = $2 and timer_id = $13 and message_id = $4`, st.Args...).Scan(st.Affected))
 }
 
 // probeTimer inserts a placeholder with the tenant $1, the destination $2 and the timer id $3, unless a timer has that id. It
