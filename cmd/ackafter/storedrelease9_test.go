@@ -62,9 +62,7 @@ func TestStoredRelease9Registrations(t *testing.T) {
 		"tenants": consume("billing", "billing", "orders", false),
 		"target":  func(s *release9Service, app *ackafter.App[*sql.Tx]) { app.Destination("invoices", s.publisher("mail")) },
 		"endpoint": func(s *release9Service, app *ackafter.App[*sql.Tx]) {
-
 			s.webhook(app, "partner", &ackafter.WebhookConfig{HTTP: &webhook.Config{Endpoint: "other"}, Inbox: ofAnotherProcess()})
-
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +87,7 @@ func TestStoredRelease9Route(t *testing.T) {
 		app := s.newApp()
 		s.mux = http.NewServeMux()
 		s.mux.Handle("/hooks", s.webhook(app, "quotes", &ackafter.WebhookConfig{Inbox: ofAnotherProcess()}))
-		app.Job("reminders", s.remind, &ackafter.JobConfig[string]{Inbox: release9Config()})
+		app.Job("reminders", s.remind, &ackafter.JobConfig[string]{Inbox: storedConfig()})
 		s.launch(app)
 		s.wantRuns("remind /pending", "remind acme/due") // So the App has started.
 		if w := s.postEvent("t1", "W1"); w.Code != http.StatusServiceUnavailable {
@@ -190,7 +188,7 @@ func TestStoredRelease9Repair(t *testing.T) {
 		r.operate("repair", "run", r.id, "--resend", "invoices").expect(t, exitFailure, "--overtaken")
 		r.mustRun(2, "--resend", "invoices")
 		s.wantRuns("unbook R2", "book R2", "unbook R3", "book R3")
-		all := s.file(release9Order("R1", "R1", 3), release9Order("R2", "R2", 4), release9Order("R3", "R3", 5))
+		all := s.file(orderInLane("R1", "R1", 3), orderInLane("R2", "R2", 4), orderInLane("R3", "R3", 5))
 		r.planWith(all, "--lanes", "broker-key", "--take-back", "fix", "--handled-from", "2027-01-01T00:00:00Z", "--handled-to", nextMoment()).
 			expect(t, exitNotFound, "3 keys", "already")
 	})
@@ -210,7 +208,7 @@ func TestStoredRelease9Corrections(t *testing.T) {
 		s.wantRuns("unbook C2", "book C2")
 		receiveSoon(t, s.sent)
 
-		s.queues["ledger"].Publish(release9Entry("C1", 4, "2024-05-08T00:00:00Z"))
+		s.queues["ledger"].Publish(storedEntry("C1", 4, "2024-05-08T00:00:00Z"))
 		s.await("count(*) from inbox_parked where consumer = 'ledger'", 2)
 		correct("")
 		s.wantRuns("unbook C1", "book C1")
@@ -227,7 +225,7 @@ func (s *release9Service) startAudit(partitions int, start kafka.Start) (stop fu
 	app := s.newApp()
 	app.Consume("audit", func(ctx context.Context) (broker.Source, error) {
 		return kafka.Open(ctx, cluster.Brokers, "audit", []string{"visits"}, &kafka.Config{Start: start, Logger: quiet()})
-	}, keyfunc.JSON("id"), s.record("audit"), release9Config())
+	}, keyfunc.JSON("id"), s.record("audit"), storedConfig())
 	return s.launch(app)
 }
 
@@ -237,13 +235,6 @@ func TestStoredRelease9AddedPartition(t *testing.T) {
 		s.startAudit(2, kafka.StartLatest)
 		s.wantRuns("audit V2")
 	})
-}
-
-func release9Order(id, lane string, position int64) *broker.Message {
-	return &broker.Message{
-		Source: "kafka:orders/0", Position: broker.At(position), Key: []byte(lane), Body: []byte(`{"id":"` + id + `"}`),
-		Time: time.Date(2024, 5, 6, 7, 8, 9, 0, time.UTC),
-	}
 }
 
 // A default dump has no stored procedures.
