@@ -30,5 +30,5 @@ func (c *clock) until(t time.Time) time.Duration {
 }
 
 // Now returns the time by the test's clock, which is also the result of ackafter.Now in handlers and requests. The clock starts
-// at the real time, and only Advance moves it.
+// at the real time, and only Advance moves it. Now is safe for concurrent use.
 func (h *Harness) Now() time.Time { return h.link.Now() }

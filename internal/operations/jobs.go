@@ -110,7 +110,7 @@ func (a *Admin) readJobs(ctx context.Context, s *sqlstore.JobSearch) (all []driv
 			return all, err
 		}
 	}
-	keyed, err := a.boundConsumers(ctx, `kind = $1`, string(driver.BindsJobKey))
+	keyed, err := sqlstore.KeyedJobNames(ctx, a.read)
 	for i := 0; i < len(keyed) && err == nil; i++ {
 		err = add(s.Done(ctx, a.dialect.SQL(), a.read, keyed[i]))
 	}
@@ -119,11 +119,7 @@ func (a *Admin) readJobs(ctx context.Context, s *sqlstore.JobSearch) (all []driv
 
 // jobNames returns the consumers that have run as a job or a schedule. It lacks a retired job without a key.
 func (a *Admin) jobNames(ctx context.Context) ([]string, error) {
-	return a.boundConsumers(ctx, `kind = $1 or kind = $2 and name like $3`, string(driver.BindsJobKey), string(driver.BindsQueue), driver.JobDestination("%"))
-}
-
-// boundConsumers returns the consumers that have a binding which meets a condition, in order.
-func (a *Admin) boundConsumers(ctx context.Context, where string, args ...any) ([]string, error) {
-	query := statement(`select distinct consumer from @inbox_bindings where `+where+` order by consumer`, args...)
+	query := statement(`select distinct consumer from @inbox_bindings where kind = $1 or kind = $2 and name like $3 order by consumer`,
+		string(driver.BindsJobKey), string(driver.BindsQueue), driver.JobDestination("%"))
 	return sqlstore.Query(ctx, a.read, query, func(name *string) []any { return []any{name} })
 }

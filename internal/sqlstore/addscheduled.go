@@ -66,7 +66,7 @@ func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxR
 	upsert.Change = &Change{
 		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`,
 		Where: `tenant = $1 and destination = $2 and timer_id = $13 and due_at > {now}`,
-		Set:   `lane = $3, message_id = $4, headers = $6, body = $7, consumer = $8, message_key = $9, job_key = $10, cause_tenant = $11,
+		Set: `lane = $3, message_id = $4, headers = $6, body = $7, consumer = $8, message_key = $9, job_key = $10, cause_tenant = $11,
   created_at = {now}, due_at = ` + dueAt,
 	}
 	// The upsert stores nothing if it meets a due timer that another transaction had not committed when releaseTimerID ran.

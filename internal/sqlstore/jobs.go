@@ -112,11 +112,16 @@ func causeInHeaders(source string, headers broker.Headers) driver.Cause {
 	return driver.Cause{MessageKey: string(key)}
 }
 
+// KeyedJobNames returns the consumers that have run as a keyed job or as a schedule, in order.
+func KeyedJobNames(ctx context.Context, run Runner) ([]string, error) {
+	query := statement(`select distinct consumer from @inbox_bindings where kind = $1 order by consumer`, string(driver.BindsJobKey))
+	return Query(ctx, run, query, func(name *string) []any { return []any{name} })
+}
+
 // KeptJobsOf returns the keys of the keyed jobs that f selects and that have run. It reads all keys of keyed jobs, because an index
 // on the cause would slow down every claim.
 func (d *Dialect) KeptJobsOf(ctx context.Context, run Runner, f *CauseFilter, limit int) (found []Key, err error) {
-	names, err := Query(ctx, run, statement(`select distinct consumer from @inbox_bindings where kind = $1`, string(driver.BindsJobKey)),
-		func(name *string) []any { return []any{name} })
+	names, err := KeyedJobNames(ctx, run)
 	for _, name := range names {
 		if len(found) >= limit {
 			break
