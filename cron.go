@@ -74,9 +74,9 @@ func (a *App[Tx]) Cron(name, expression string, zone *time.Location, handler fun
 			return nil, err
 		}
 		if c.LatestOnly {
-			return inbox.New(a.store, name, job.consumerKey(), withSlot(a.ifLatest(handler)), in)
+			return inbox.New(a.store, name, slotKey, withSlot(a.ifLatest(handler)), in)
 		}
-		return inbox.New(a.store, name, job.consumerKey(), withSlot(handler), in)
+		return inbox.New(a.store, name, slotKey, withSlot(handler), in)
 	})
 }
 
@@ -96,6 +96,9 @@ func (a *App[Tx]) ifLatest(handler func(context.Context, Tx, time.Time) error) f
 
 // slotJob is the job of every schedule. All slots share one lane.
 var slotJob = JobConfig[cron.Slot]{Key: cron.Key, Lane: func(cron.Slot) string { return "slots" }}
+
+// slotKey is the key function of a schedule's consumer. A slot never recurs, however short the window is.
+var slotKey = driver.JobKey{Func: cron.Key, Tenancy: driver.WithoutTenants}
 
 // slotMessage is the context key of a slot's message, which ifLatest and CronTakeBack need.
 type slotMessage struct{}

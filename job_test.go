@@ -319,16 +319,37 @@ func TestARenamedArgumentIsNotLost(t *testing.T) {
 	r.wantBookings("/A1")
 }
 
-func TestAJobCannotBeRenamedAsAConsumer(t *testing.T) {
+func TestARenamedJobKeepsItsKeysAndWhatWaits(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	app := r.newApp()
-	r.add(app.Job("old", note, nil), "text")
-	stop := r.start(app)
-	r.awaitJobs()
-	stop()
-	_, err := must(operations.New(r.store, r.db, nil)).RenameConsumer(t.Context(), operations.RenameRequest{From: "old", To: "new"})
-	r.has(fmt.Sprint(err), "it is a job")
+	onEachDatabase(t, func(r *rig) {
+		app := r.newApp()
+		old := app.Job("old", noteCharge, byShopAndID())
+		stop := r.start(app)
+		r.addCharges(old, charge{Shop: "a", ID: "ran"})
+		r.awaitJobs()
+		stop()
+		r.addCharges(old, charge{Shop: "a", ID: "waiting"})
+		r.commit(func(tx *sql.Tx) error {
+			return old.After(r.Context(), tx, "b", "id", time.Hour, charge{Shop: "b", ID: "timer"})
+		})
+
+		admin := must(operations.New(r.store, r.db, nil))
+		_, err := admin.RetireConsumer(r.Context(), "old")
+		r.has(fmt.Sprint(err), "jobs or timers wait for it")
+		_, err = admin.RenameConsumer(r.Context(), operations.RenameRequest{From: "old", To: "new", Tenant: "a"})
+		r.has(fmt.Sprint(err), "it is a job")
+		must(admin.RenameConsumer(r.Context(), operations.RenameRequest{From: "old", To: "new"}))
+
+		app = r.newApp()
+		app.Job("old", noteCharge, byShopAndID())
+		r.fails(app, `was renamed to "new"`)
+		app = r.newApp()
+		r.addCharges(app.Job("new", noteCharge, byShopAndID()), charge{Shop: "a", ID: "ran"})
+		r.start(app)
+		r.makeTimersDue()
+		r.awaitJobs()
+		r.wantBookings("a/ran a/waiting b/timer")
+	})
 }
 
 // A process whose dependency is down gives back the jobs that it has taken.

@@ -33,6 +33,9 @@ type JobConfig[T any] struct {
 
 	// Retention is the window in which a key runs only once; see inbox.Config.Retention. Negative means forever. It is
 	// required with a Key. Default without one: 7 days.
+	//
+	// With less than 30 days, each run of a key gives its jobs and messages new ids. Otherwise their ids depend only on the key
+	// and the arguments, so a receiver with a longer window takes those of a second run for duplicates.
 	Retention time.Duration
 
 	// Tenant returns the tenant of a keyed job. Equal keys of different tenants are different keys. It needs a Key.
@@ -80,23 +83,39 @@ func (c *JobConfig[T]) check(name string) error {
 	return err
 }
 
+// shortWindow is the Retention below which a job's key counts as recurring. It exceeds the default window of a receiver, and
+// the longest time for which SQS keeps a message. The ids of outbox messages depend on it, so it must not change.
+const shortWindow = 30 * 24 * time.Hour
+
 // consumerKey returns the key function of the job's consumer.
 func (c *JobConfig[T]) consumerKey() keyfunc.Func {
-	switch {
-	case c.Key == nil:
+	if c.Key == nil {
 		return outbox.KeyFunc()
-	case c.Tenant == nil:
-		return driver.JobKey{Func: c.Key, Tenancy: driver.WithoutTenants}
 	}
-	return driver.JobKey{Func: c.Key, Tenancy: driver.WithTenants}
+	in := copyOf(c.Inbox)
+	window := cmp.Or(c.Retention, in.Retention)
+	key := driver.JobKey{Func: c.Key, Tenancy: driver.WithoutTenants, Recurs: window > 0 && window < shortWindow}
+	if c.Tenant != nil {
+		key.Tenancy = driver.WithTenants
+	}
+	if !primitives.IsNil(in.PreviousKey) && in.PreviousKey.Definition() == outbox.KeyFunc().Definition() {
+		key.PreviousTenant = storedTenant
+	}
+	return key
+}
+
+// storedTenant returns the tenant with which a job was added.
+func storedTenant(m *broker.Message) string {
+	tenant, _ := m.Headers.Get(relaylink.HeaderTenant)
+	return string(tenant)
 }
 
 // tenantOf is the inbox.Config.Tenant of the job's consumer. A keyed job may have been added by a release that had no Key or no
 // Tenant, so its tenant is read from the arguments again.
 func (c *JobConfig[T]) tenantOf(m *broker.Message) (tenant string, err error) {
-	stored, _ := m.Headers.Get(relaylink.HeaderTenant)
+	stored := storedTenant(m)
 	if c.Key == nil {
-		return string(stored), nil
+		return stored, nil
 	}
 	if c.Tenant != nil {
 		var args T // An unknown field fails the attempt later, and that failure is retried.
@@ -105,7 +124,7 @@ func (c *JobConfig[T]) tenantOf(m *broker.Message) (tenant string, err error) {
 		}
 		tenant = c.Tenant(args)
 	}
-	if len(stored) > 0 && string(stored) != tenant {
+	if stored != "" && stored != tenant {
 		return "", errors.New("the job was added with a tenant that JobConfig.Tenant does not read from its arguments")
 	}
 	return tenant, nil

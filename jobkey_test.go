@@ -195,25 +195,90 @@ func TestAHandlerThatAddsItsOwnKeyFailsForGood(t *testing.T) {
 }
 
 // After a restore, the job is added again at another time, by another cause.
-func TestTheIDsThatAKeyedJobSendsDependOnlyOnTheJob(t *testing.T) {
+// The keys are deleted after each job, as by a restore or by the end of their window.
+func TestTheIDsThatAKeyedJobSendsAreNewOnlyIfItsWindowIsShort(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	const month = 30 * 24 * time.Hour
+	for window, want := range map[time.Duration]int{-1: 3, month: 3, month - time.Second: 4} {
+		if ids := newRig(t).idsOfKeyedJobs(window); ids != want {
+			t.Errorf("with the window %s, four runs of three different jobs have sent %d ids, want %d", window, ids, want)
+		}
+	}
+}
+
+func (r *rig) idsOfKeyedJobs(window time.Duration) int {
+	cfg := byID()
+	cfg.Retention = window
 	app := r.newApp()
 	events := app.Destination("events", brokerIsDown)
 	job := app.Job("charge", func(ctx context.Context, tx *sql.Tx, _ *inbox.Message, _ charge) error {
 		return events.Add(ctx, tx, outbox.Message{})
-	}, byID())
+	}, cfg)
 	r.start(app)
 	for i, c := range []charge{{ID: "1"}, {ID: "1"}, {ID: "2"}, {ID: "1", Text: "later"}} {
 		r.addCharges(job, c)
 		r.eventually("the job", func() bool {
 			return r.count("inbox_outbox where destination = 'events'") == i+1 && r.count("inbox_outbox where destination <> 'events'") == 0
 		})
-		must(r.db.ExecContext(t.Context(), `delete from inbox`))
+		must(r.db.ExecContext(r.Context(), `delete from inbox`))
 	}
-	if ids := r.count("(select distinct message_id from inbox_outbox)"); ids != 3 {
-		t.Errorf("%d ids for three different jobs", ids)
-	}
+	return r.count("(select distinct message_id from inbox_outbox)")
+}
+
+// A release without the key has run the job without a tenant, and has crashed before it could delete the job's row.
+func TestAFirstKeyWithATenantFindsTheEarlierRun(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(r *rig) {
+		cfg := byShopAndID()
+		cfg.Inbox = &inbox.Config{PreviousKey: outbox.KeyFunc()}
+		deliver := func(id string, configs ...*ackafter.JobConfig[charge]) {
+			r.addCharges(r.newApp().Job("charge", nil, &ackafter.JobConfig[charge]{AddOnly: true}), charge{Shop: "a", ID: id})
+			var messageID string
+			must(0, r.db.QueryRowContext(r.Context(), `select message_id from inbox_outbox`).Scan(&messageID))
+			for i, cfg := range configs {
+				if i > 0 {
+					r.addCharges(r.newApp().Job("charge", nil, &ackafter.JobConfig[charge]{AddOnly: true}), charge{Shop: "a", ID: id})
+					must(r.db.ExecContext(r.Context(), `update inbox_outbox set message_id = '`+messageID+`'`))
+				}
+				app := r.newApp()
+				app.Job("charge", noteCharge, cfg)
+				stop := r.start(app)
+				r.awaitJobs()
+				stop()
+			}
+		}
+		deliver("deploy", nil, cfg)
+		deliver("rollback", cfg, nil)
+		r.wantBookings("/deploy a/rollback")
+	})
+}
+
+// The dead letter was added without a tenant, by a release whose job had no key.
+func TestADeadJobTakesTheTenantOfItsFirstKey(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(r *rig) {
+		app := r.newApp()
+		old := app.Job("charge", func(context.Context, *sql.Tx, *inbox.Message, charge) error {
+			return inbox.Permanent(errors.New("no way"))
+		}, nil)
+		stop := r.start(app)
+		r.addCharges(old, charge{Shop: "a", ID: "1"}, charge{Shop: "a", ID: "2"})
+		r.eventually("the dead letters", func() bool { return r.count("inbox_parked where state = 'dead'") == 2 })
+		stop()
+
+		cfg := byShopAndID()
+		cfg.Inbox = &inbox.Config{PreviousKey: outbox.KeyFunc()}
+		app = r.newApp()
+		job := app.Job("charge", noteCharge, cfg)
+		r.start(app)
+		r.addCharges(job, charge{Shop: "a", ID: "1"})
+		r.awaitJobs()
+		must(r.db.ExecContext(r.Context(), `update inbox_parked set state = 'retry', dead_at = null, attempts = 0`))
+		r.eventually("the retries", func() bool { return r.count("inbox_parked") == 0 })
+		r.addCharges(job, charge{Shop: "a", ID: "2"})
+		r.awaitJobs()
+		r.wantBookings("a/1 a/2")
+	})
 }
 
 func TestAddingAKeyIsAKeyChange(t *testing.T) {
@@ -307,6 +372,14 @@ func TestForgetErasesJobsByTheirKeyAndTheirCause(t *testing.T) {
 				r.Errorf("%d rows in %s, want %d", got, from, want)
 			}
 		}
+
+		// Another cause adds the erased dead letter again, to a fixed handler.
+		app = r.newApp()
+		keyed = app.Job("keyed", func(ctx context.Context, tx *sql.Tx, m *inbox.Message, c charge) error { return note(ctx, tx, m, c.ID) }, byID())
+		r.start(app)
+		r.addCharges(keyed, charge{ID: "A-dead", Text: "hopeless"})
+		r.eventually("the job", func() bool { return r.count("inbox_outbox") == 0 })
+		r.wantBookings("/A-1 /A-2 /A-3 /A-dead /B-1 /B-2 /B-3")
 	})
 }
 

@@ -28,6 +28,7 @@
 //   - Only the clock of ackafter.Now moves. At 18:00, a job that sets its next timer to time.Until(midnight) gets six hours
 //     each time, and runs four times in a day of Advance.
 //   - Each due time takes several transactions. So advance a job that repeats every minute by minutes, and not by a month.
+//   - Advance lets a key expire even if a duplicate of it waits for a paused job. In production the key is kept for it.
 //   - A job with AddOnly never runs, and the harness does not show it. Turn AddOnly off in the test.
 //   - A webhook's handler never sees the values of the request's context, because it lacks them when a stored event runs.
 //   - An error or a panic of inbox.AfterCommit only goes to the log.

@@ -10,8 +10,8 @@ import (
 	"github.com/ackafter/ackafter/keyfunc"
 )
 
-// DefaultRetention is the default of Config.Retention. DefaultDeadRetention is how long discarded messages are kept if
-// Parking.DeadRetention is unset.
+// DefaultRetention is the default of Config.Retention. DefaultDeadRetention is how long discarded messages are kept at
+// least if Parking.DeadRetention is unset.
 const (
 	DefaultRetention     = driver.DefaultRetention // 7 days
 	DefaultDeadRetention = 30 * 24 * time.Hour

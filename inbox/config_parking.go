@@ -68,7 +68,8 @@ type Parking struct {
 	// DeadRetention deletes dead letters and discarded messages after this time. A dead letter is the only copy of its
 	// message, so that message is then lost.
 	//
-	// Default: a dead letter stays until an operator retries or discards it, and a discarded message stays for 30 days.
+	// Default: a dead letter stays until an operator retries or discards it, and a discarded message stays for 30 days,
+	// or for Config.Retention if that is longer.
 	//
 	// A dead letter that blocks a lane (DeadBlock) is never deleted. Negative keeps discarded messages forever too. Less
 	// than a second is an error.

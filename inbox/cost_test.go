@@ -40,6 +40,8 @@ func (freeBatch) Commit(context.Context) error                    { return nil }
 func (freeBatch) Abort()                                          {}
 func (freeBatch) Sealed() bool                                    { return false }
 func (freeBatch) RanJob(int, *broker.Message)                     {}
+func (freeBatch) ContinuedWith(int, string)                       {}
+func (freeBatch) TookBack(int, *driver.Rerun)                     {}
 func (freeBatch) HandledWith(int, string)                         {}
 func (freeBatch) Skipped(int, string)                             {}
 func (freeBatch) Reopen(context.Context, int, driver.ReopenOptions) (driver.Reopened, error) {

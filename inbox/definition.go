@@ -30,11 +30,11 @@ type definition struct {
 	bulk    bool             // the handler takes several messages at once
 	leases  bool             // the store leases each key, as a pipeline does
 	harness looplink.Harness // nil outside of package apptest
-	// jobTenancy says whether a keyed job of App.Job has tenants. It is empty for any other consumer.
-	jobTenancy driver.Tenancy
+	// job describes a keyed job of App.Job. It is zero for any other consumer.
+	job driver.JobKey
 }
 
-func (def *definition) isKeyedJob() bool { return def.jobTenancy != "" }
+func (def *definition) isKeyedJob() bool { return def.job.Tenancy != "" }
 
 // define checks the arguments of New, and fills in the remaining fields.
 func (def *definition) define(cfg *Config) error {
@@ -45,7 +45,7 @@ func (def *definition) define(cfg *Config) error {
 		return err
 	}
 	if job, isJob := def.key.(driver.JobKey); isJob {
-		def.key, def.jobTenancy = job.Func, job.Tenancy
+		def.key, def.job = job.Func, job
 	}
 	if primitives.IsNil(def.key) {
 		return errors.New("inbox: key function: must not be nil")

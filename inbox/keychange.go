@@ -43,6 +43,8 @@ import (
 type previousKey struct {
 	key   string // empty if the previous function rejects the message
 	index int    // the index of this key's claim in the current transaction, or -1
+	// tenant is set if the old release may give the message another tenant; see driver.JobKey.PreviousTenant.
+	tenant *string
 
 	// parksUnderNewKey: the message's parked row, if it has or gets one, runs under the new key in both releases.
 	parksUnderNewKey bool
@@ -66,7 +68,11 @@ func (dv *deriver) derivePrevious(m *broker.Message, newKey string) (*previousKe
 	}
 	// Any other error leaves the key empty, because the old release cannot have handled the message. A long new key is
 	// stored as a hash, and the old release cannot run a parked row that has only that hash.
-	return &previousKey{key: key, index: -1, parksUnderNewKey: column.Key(newKey) == newKey}, nil
+	p := &previousKey{key: key, index: -1, parksUnderNewKey: column.Key(newKey) == newKey}
+	if dv.job.PreviousTenant != nil {
+		p.tenant = new(dv.job.PreviousTenant(m))
+	}
+	return p, nil
 }
 
 // secondKey returns the previous key of t, and whether it needs a claim of its own. It does if it is not empty and
@@ -77,6 +83,9 @@ func (t *task) secondKey() (Key, bool) {
 	}
 	key := t.claim.Key
 	key.MessageKey = t.previous.key
+	if t.previous.tenant != nil {
+		key.Tenant = *t.previous.tenant
+	}
 	return key, key.MessageKey != "" && key != t.claim.Key
 }
 
@@ -197,6 +206,13 @@ func (dv *deriver) rekeyParked(t *task, row *driver.ParkedRecord) bool {
 	hasEitherKey := row.MessageKey == column.Key(newKey) || row.MessageKey == column.Key(p.key)
 	if !hasEitherKey && !needsKey(row) {
 		return false
+	}
+	// A job that has got its first key takes its tenant from its arguments, and no longer from its cause.
+	if p.tenant != nil {
+		if err := protectDerive("tenant", func() error { return dv.deriveTenant(t.message, &t.claim) }); err != nil {
+			t.retry.mustPark = deadLetter(ReasonPermanent, err)
+			return false
+		}
 	}
 	p.parksUnderNewKey = row.MessageKey == newKey && !needsKey(row)
 	// A row under the new key has passed the check of its previous key, or it was a conflict and has been retried. Under

@@ -33,8 +33,9 @@ func (dv *deriver) origin(m *Message) (handling.Origin, bool) {
 		return string(value)
 	}
 	// A keyed job may be added again after a restore, at another time and with another id. So only its key and its
-	// arguments identify it.
-	if dv.isKeyedJob() {
+	// arguments identify it. But if its key recurs, the receivers would take the messages of a later run for duplicates.
+	// Such a job is identified by its id, like a job without a key.
+	if dv.isKeyedJob() && !dv.job.Recurs {
 		return of(time.Time{}, "job", fingerprint)
 	}
 	// The best evidence is the id that the sender's outbox has given the message.

@@ -600,6 +600,30 @@ func TestDeadLetterOutlastsAMonth(t *testing.T) {
 	})
 }
 
+// Until then a duplicate of the message may arrive, and only the discarded row stops it.
+func TestDiscardedMessageLastsAsLongAsAKey(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	for retention, left := range map[time.Duration]int{40 * day: 1, 60 * day: 2, -1: 2} {
+		withAndWithoutBatches(t, func(t *testing.T, r *rig) {
+			for _, key := range []string{"old", "new"} {
+				p := parkedMessage(key, "")
+				p.State = driver.ParkedDiscarded
+				r.store.place(p)
+			}
+			for _, row := range r.store.parked {
+				row.Died = time.Now().Add(-map[string]time.Duration{"old": 50 * day, "new": 31 * day}[row.MessageKey])
+			}
+			r.start(write, &inbox.Config{Retention: retention})
+			<-time.After(10 * time.Minute)
+			_ = r.end()
+			if got := len(r.store.all()); got != left {
+				t.Errorf("with the retention %s, %d rows are left, want %d", retention, got, left)
+			}
+		})
+	}
+}
+
 // Under ConflictFail a fed message stops the consumer like any other, and stays.
 func TestFedConflict(t *testing.T) {
 	t.Parallel()

@@ -3,11 +3,13 @@ package inbox
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
+	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/text/timestamp"
 )
 
@@ -21,6 +23,11 @@ var errShortKey = errors.New("inbox: the message's key is stored in a short form
 // function again.
 func (dv *deriver) newParkedTask(row *driver.ParkedRecord, d *broker.Delivery) *task {
 	m := row.Message
+	if _, isJob := driver.JobOf(m.Source); isJob && needsKey(row) { // Release 0.9.0 may have parked a resent job.
+		m.Headers = slices.DeleteFunc(m.Headers, func(h broker.Header) bool {
+			return h.Name == handling.HeaderID && string(h.Value) == driver.ResentJobID
+		})
+	}
 	t := &task{message: m, delivery: d, row: row, retry: retryState{failures: row.Attempts}}
 	if row.Reason == ReasonPostponed {
 		t.retry.postponedAt = row.ParkedAt

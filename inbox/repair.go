@@ -35,7 +35,10 @@ func (tx *transaction) beginRerun(t *task, m *Message, run *handling.Run) {
 	}
 	m.repair = t.repair
 	m.fingerprint = reopened.Fingerprint
-	rerun := &handling.Rerun{WasUndone: reopened.WasUndone, MessageKey: reopened.MessageKey, Scheduled: reopened.Scheduled}
+	rerun := &handling.Rerun{
+		WasUndone: reopened.WasUndone, WasSkipped: reopened.WasSkipped, MessageKey: reopened.MessageKey,
+		Scheduled: reopened.Scheduled, Restores: reopened.Canceled,
+	}
 	// Resend is the operator's choice of destinations. If the first run has sent nothing, the handler sends as usual.
 	if resend := reopened.Resend; resend != nil {
 		if resend.SentNothing {
@@ -45,6 +48,9 @@ func (tx *transaction) beginRerun(t *task, m *Message, run *handling.Run) {
 		rerun.HasList = true
 	}
 	run.SetRerun(rerun)
+	if t.repair != nil {
+		t.repair.rerun = rerun
+	}
 }
 
 // handleRepair reopens the key of a repair's message, which is alone in tx, and runs it again.
@@ -97,6 +103,9 @@ func (tx *transaction) restartPipeline(ctx context.Context, t *task) (err error)
 	if t.repair.TakeBack != "" {
 		if err := tx.handleReopened(ctx, t); err != nil || tx.isGivenUp {
 			return err
+		}
+		if t.repair.Canceled = t.repair.rerun.Canceled(); len(t.repair.Canceled) > 0 {
+			tx.db.Notes().TookBack(t.index, &t.repair.Rerun)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)

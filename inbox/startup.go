@@ -101,7 +101,7 @@ func (s *startup) checkAndRegister(ctx context.Context, uses tables.Use, inputs 
 // stored keys consist of, so that the component can tell which differences would change the keys.
 func (s *startup) newRegistration() *registration.Part {
 	cfg := registration.Config{
-		Consumer: s.name, Process: s.cfg.Worker, Changes: s.cfg.Changes, HasTenants: s.cfg.Tenant != nil, JobTenancy: s.jobTenancy,
+		Consumer: s.name, Process: s.cfg.Worker, Changes: s.cfg.Changes, HasTenants: s.cfg.Tenant != nil, JobTenancy: s.job.Tenancy,
 		Definitions: []string{s.key.Definition(), s.cfg.ReplacesKey}, Register: s.register, Module: process.Module(),
 	}
 	claimed := s.key // the function from which the stored keys come

@@ -60,6 +60,11 @@ func TakeBackBulk[Tx any](name string, takeBack, handler BulkHandler[Tx]) BulkHa
 	}
 }
 
+// InRepair reports whether ctx belongs to a handler that a repair runs for the second time. Such a handler creates and cancels no
+// timer or scheduled message, so a Cancel returns false although the timer may still wait. The result is false in a take-back, and
+// in a repair with --sent-nothing. InRepair may be called concurrently.
+func InRepair(ctx context.Context) bool { return handling.CauseOf(ctx).Run.Rerun() != nil }
+
 // bind returns a function that calls handler with tx and m, or does nothing if handler is nil.
 func bind[Tx, M any](handler func(context.Context, Tx, M) error, tx Tx, m M) func(context.Context) error {
 	return func(ctx context.Context) error {
@@ -129,6 +134,8 @@ type repairRun struct {
 	// onlyTakesBack is true in a pipeline. Its handler needs further transactions, so this run stops after the take-back.
 	onlyTakesBack bool
 	isTakenBack   bool
+	// rerun limits what the handler sends. It is nil if the first run has sent nothing.
+	rerun *handling.Rerun
 }
 
 // check returns an error if a handler has succeeded without the take-back that it needs. r is nil outside a repair.

@@ -31,7 +31,8 @@ func resend(rows []driver.OutboxRecord, from handling.Cause) []driver.OutboxReco
 // reschedule reports whether a timer or a scheduled message is to be passed to the store, and may change the row. In a
 // repair, the result is true only for a destination that the operator has named. The row then only replaces the content
 // of the one that the first run has left (ReviseOnly). But if an operator has undone the key, which deletes its timers
-// and scheduled messages, the row is added again (AddIfMissing).
+// and scheduled messages, the row is added again (AddIfMissing). So is one that the take-back of a pipeline has
+// canceled, for any destination.
 func reschedule(row *driver.OutboxRecord, from handling.Cause) bool {
 	timer := handling.Timer{ID: row.Message.ID}
 	if row.TimerID != "" {
@@ -42,13 +43,17 @@ func reschedule(row *driver.OutboxRecord, from handling.Cause) bool {
 		from.Run.NoteSet(timer) // A take-back, which reverses the first run, may set a timer again that it has canceled.
 		return true
 	}
+	if slices.Contains(rerun.Restores, timer) {
+		row.Mode = driver.AddIfMissing
+		return true
+	}
 	isAllowed := rerun.Allows(row.Destination)
 	if isAllowed && rerun.WasUndone { // The first run's message may have been sent before the undo.
 		row.Mode = driver.AddIfMissing
 		markResent(row)
 		return true
 	}
-	rerun.ReliesOn(timer) // This fails the run if the repair's take-back has canceled the timer.
+	rerun.ReliesOn(timer, row.Destination) // This fails the run if the timer would be lost.
 	row.Mode = driver.ReviseOnly
 	row.MessageKey = cmp.Or(rerun.MessageKey, row.MessageKey) // The store finds the waiting row by the key of the first run.
 	return isAllowed
@@ -80,9 +85,7 @@ func markResent(row *driver.OutboxRecord) {
 		broker.Header{Name: handling.HeaderResent, Value: []byte("true")},
 		broker.Header{Name: headerDeduplication, Value: []byte(rand.Text())}) // SQS FIFO would drop a correction that had the original's id.
 	if _, isJob := driver.JobOf(row.Destination); isJob {
-		// A process of release 0.9.0 ignores HeaderResent. It does deliver this second HeaderID beside the real id, and
-		// then finds no valid key, so it does not run the job.
-		headers = append(headers, broker.Header{Name: HeaderID, Value: []byte("resent")})
+		headers = append(headers, broker.Header{Name: HeaderID, Value: []byte(driver.ResentJobID)})
 	}
 	row.Message.Headers = headers
 }

@@ -19,6 +19,7 @@ import (
 const renameHelp = `Move a consumer's keys, parked messages, pipeline steps, horizon, pause and registration to a
 new name. Without that, a consumer does not start under a new name, because duplicates would run
 again. The Kafka group or the queue keeps its name, and then belongs to the new one.
+A job moves with its waiting jobs and its timers. A schedule cannot be renamed.
 
 Stop every process of both names first. The command fails while one has a heartbeat or a
 lease. It needs --stopped if the old name has no recorded stop, as after a crash, for a retired
@@ -103,9 +104,9 @@ Another name may then take its Kafka group or queue, and handle its topics and r
 Its keys, dead letters and horizons stay, and "ackafter stats" lists it as retired. The name
 returns when a process starts under it, or when you retry one of its dead letters.
 
-The command fails while the consumer has a live instance, or parked messages that are not
-dead. It writes a JSON audit line to standard error. The exit code is 3 if the consumer has
-never run.`
+The command fails while the consumer has a live instance, parked messages that are not dead, or
+waiting jobs or timers. A schedule ends, and THE SLOTS THAT IT HAS MISSED NEVER RUN. The command
+writes a JSON audit line to standard error. The exit code is 3 if the consumer has never run.`
 
 // retireCommand returns "consumer retire". It writes its audit line and its result with the types and the function of
 // "pause", because it too acts on a whole consumer.

@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ackafter/ackafter/broker"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/outbox"
+	"github.com/ackafter/ackafter/pipeline"
 )
 
 const day = 24 * time.Hour
@@ -211,6 +214,84 @@ func TestTakeBackCannotLoseATimerThatTheHandlerSets(t *testing.T) {
 	p.wantEffects("payout moved")
 }
 
+// During a rollback, release 0.9.0 has made a dead letter of a corrected job, because of its second id.
+func TestResentJobThatTheLastReleaseHasRejected(t *testing.T) {
+	t.Parallel()
+	p := startPayroll(onSQLite(t), false)
+	p.sends(p.pays("wrong"))
+	p.first("a")
+	id := p.value("select message_key from inbox where consumer = 'payout'")
+	headers := broker.Headers{
+		{Name: "ackafter-resent", Value: []byte("true")}, {Name: outbox.HeaderID, Value: []byte("resent")}, {Name: outbox.HeaderID, Value: []byte(id)},
+	}
+	at := p.moment(time.Now())
+	p.insert("inbox_parked", strings.Fields("consumer message_key fingerprint source headers body state reason parked_at updated_at dead_at"),
+		"payout", "invalid:1", []byte{1}, "job:payout", column.EncodeHeaders(headers), []byte(`"right"`), "dead", "invalid key", at, at, at)
+	p.operate("dead", "retry", "--all").expect(t, exitOK)
+	p.wantEffects("payout wrong")
+	p.wantDead("payout conflict")
+}
+
+// The take-back of a pipeline has committed when the new run sets the timer, so the key cannot stay in the plan.
+func TestPipelineSetsAgainWhatItsTakeBackHasCanceled(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		p := startPayroll(term, true)
+		var id atomic.Value
+		sends := func(body string) {
+			p.sends(p.setsTimer(day, body), func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
+				scheduled, err := p.invoices.ScheduleAfter(ctx, tx, day, outbox.Message{Body: []byte(body)})
+				id.Store(scheduled)
+				return err
+			})
+		}
+		sends("wrong")
+		p.first("a")
+		sends("fixed")
+		p.takeBack.Store(new(sending(func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+			_, timer := p.payout.Cancel(ctx, tx, "", m.MessageKey)
+			_, scheduled := p.invoices.Cancel(ctx, tx, "", fmt.Sprint(id.Load()))
+			return errors.Join(timer, scheduled)
+		})))
+		p.mustRun(1, "--resend", "none")
+		p.fireTimers()
+		p.wantEffects("payout fixed", "invoice fixed")
+	})
+}
+
+func TestPipelineFailsIfScheduleCannotReturnTheEarlierID(t *testing.T) {
+	t.Parallel()
+	p := startPayroll(onSQLite(t), true)
+	schedules := func(lane string) sending {
+		return func(ctx context.Context, tx *sql.Tx, _ *inbox.Message) error {
+			_, err := p.invoices.ScheduleAfter(ctx, tx, day, outbox.Message{Lane: lane})
+			return err
+		}
+	}
+	p.sends(schedules(""))
+	p.first("a")
+	p.sends(schedules("another"))
+	p.run("--resend", "invoices").expect(t, exitFailure, "cannot return the id from the first run", "inbox.InRepair")
+}
+
+// The job inherits the header of the repair that has corrected its timer, but runs for the first time.
+func TestInRepairIsTrueOnlyInASecondRun(t *testing.T) {
+	t.Parallel()
+	p := startPayroll(onSQLite(t), false)
+	notes := func(who string) sending {
+		return func(ctx context.Context, tx *sql.Tx, m *inbox.Message) error {
+			return p.writer(fmt.Sprint(who, " ", inbox.InRepair(ctx)))(ctx, tx, m)
+		}
+	}
+	p.sends(notes("handler"), p.setsTimer(day, "timer"))
+	p.takeBack.Store(new(notes("take-back")))
+	p.afterPayout.Store(new(notes("job")))
+	p.first("a")
+	p.mustRun(1, "--resend", "payout")
+	p.fireTimers()
+	p.wantEffects("handler false", "take-back false", "handler true", "payout timer", "job false")
+}
+
 // The wrong invoice is a dead letter at the receiver when its correction arrives.
 func TestPlanNamesACorrectionWhoseOriginalIsParked(t *testing.T) {
 	t.Parallel()
@@ -396,6 +477,7 @@ func TestRepairOfSkippedKeysThatHaveSent(t *testing.T) {
 		p.sends(skip)
 		p.first("a")
 		p.sends(p.pays("1"), p.bills("1"), p.setsTimer(day, "later"))
+		p.run("--resend", "payout").expect(t, exitFailure, "the first run was skipped", "--sent-nothing")
 		p.mustRun(1, "--sent-nothing")
 		p.fireTimers()
 		p.wantEffects("payout 1", "invoice 1", "payout later")
@@ -485,6 +567,37 @@ func TestPlanLeavesOutRunsOfTheFixedPipeline(t *testing.T) {
 	p.await("count(*) from inbox where status = 'done'", 2)
 	p.to = nextMoment()
 	p.plan(p.file(history...)).expect(t, exitNotFound, "2 keys: the handler already had this take-back")
+}
+
+// In a rolling deploy, the first step runs on the fixed release, and the second on the wrong one.
+func TestPlanHasARunThatAWrongPipelineHasContinued(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(t *testing.T, term *terminal) {
+		r := newRepair(newLedger(term))
+		deploy := func(handler pipeline.Handler[*sql.Tx]) (stop func()) {
+			cfg := oftenPolling
+			cfg.Logger = quiet()
+			consumer, err := pipeline.New(r.store, "billing", r.key, handler, &pipeline.Config{Inbox: &cfg})
+			noError(t, err)
+			return r.keepRunning(func(ctx context.Context) error { return consumer.Run(ctx, r.queue.Source()) })
+		}
+		nothing := func(context.Context, *sql.Tx, *inbox.Message) error { return nil }
+		fixed := func(second inbox.Handler[*sql.Tx]) pipeline.Handler[*sql.Tx] {
+			return inbox.TakeBack("fix", inSteps(r.unbook), inSteps(nothing, second))
+		}
+		stop := deploy(fixed(func(context.Context, *sql.Tx, *inbox.Message) error { return inbox.RetryAfter(errBug, day) }))
+		history := r.events("a")
+		r.queue.Publish(history...)
+		r.await("count(*) from inbox_parked", 1)
+		stop()
+		r.setTime("inbox_parked", "next_attempt_at", time.Now())
+		stop = deploy(inSteps(nothing, r.handle))
+		r.await("count(*) from inbox where status = 'done'", 1)
+		stop()
+		deploy(fixed(r.handle))
+		r.to = nextMoment()
+		r.plan(r.file(history...)).expect(t, exitOK, "to repair: 1 key")
+	})
 }
 
 func TestReplayWithLanesNeedsConsent(t *testing.T) {

@@ -65,6 +65,7 @@ func startPayroll(term *terminal, asPipeline bool) *payroll {
 	}
 	p.launch(app)
 	p.await("count(distinct consumer) from inbox_instances where consumer <> ''", 3)
+	p.await("count(distinct destination) from inbox_instances where destination <> ''", 2) // --resend accepts only known names.
 	return p
 }
 

@@ -20,7 +20,8 @@ const undoEvent = "ackafter forget --undo"
 // laterMessagesNote is printed by the commands that make old messages run after newer ones.
 const laterMessagesNote = "Later messages of the same entity do not run again. A handler that overwrites its state sets it back, unless those run again too."
 
-const takeBackNote = "An undo does not revert the handler's writes. Unless you have reverted them, a duplicate or a replay books the message twice."
+const takeBackNote = "An undo does not revert the handler's writes. Unless you have reverted them, a duplicate or a replay books the message twice. " +
+	"Its jobs that have run and its published messages may also happen again."
 
 // undo runs "forget --undo", which deletes keys so that a replay runs their messages again.
 func (p *program) undo(ctx context.Context, f *forgetFlags, keys []string) error {

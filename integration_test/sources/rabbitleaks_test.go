@@ -62,7 +62,8 @@ func TestRabbitLeaks(t *testing.T) { //nolint:paralleltest // It counts goroutin
 	s := open()
 	consume(s)
 	pool.Reset()
-	running := kit.Settled(t)
+	const laterHandlers = 3 // A worker keeps a handler's goroutine once that many have run at the same time.
+	running := kit.Settled(t) + laterHandlers
 	for i := range closes {
 		closeConnectionsOf(r, user)
 		kit.Eventually(t, time.Minute, "consuming again", func() bool { return len(noted(events, &events.Consuming)) > i+1 })

@@ -92,6 +92,14 @@ type BatchNotes interface {
 	// key.
 	HandledWith(i int, names string)
 
+	// ContinuedWith is HandledWith for a pipeline's run that an earlier attempt has begun, perhaps with another handler. Commit
+	// clears the key's list unless it equals names.
+	ContinuedWith(i int, names string)
+
+	// TookBack records the result of a pipeline's take-back, after Reopen with ForPipeline. Commit stores rerun in place of
+	// the one that Reopen has stored.
+	TookBack(i int, rerun *Rerun)
+
 	// RanJob records that entry i is a keyed job with the message m. Commit stores the job's arguments, lane, timer id and
 	// Cause with the key. The entry must have been finished with ok.
 	RanJob(i int, m *broker.Message)

@@ -12,6 +12,11 @@ type JobKey struct {
 	keyfunc.Func
 	// Tenancy says whether the job reads a tenant from its arguments.
 	Tenancy Tenancy
+	// Recurs says that the job is expected to run again for a key, because its window is short.
+	Recurs bool
+	// PreviousTenant is set while the job gets its first key. It returns the tenant under which a release without the key runs
+	// the job, which is the tenant of its cause or its timer.
+	PreviousTenant func(*broker.Message) string
 }
 
 // The headers in which a job's message names its Cause. They are a stored format. The key may hold the path of a request,
@@ -20,6 +25,10 @@ const (
 	HeaderCauseConsumer = "ackafter-cause-consumer"
 	HeaderCauseKey      = "ackafter-cause-key"
 )
+
+// ResentJobID is the value of a second id header in a job that a repair has resent. It is a stored format. Release 0.9.0 would run
+// such a job although it does not know its id, but finds no valid key because of that header.
+const ResentJobID = "resent"
 
 // Cause names the message or request whose handler has added a job. The zero value means none.
 type Cause struct {

@@ -43,6 +43,18 @@ type Rerun struct {
 	Fingerprint []byte `json:"fingerprint"`
 	// WasUndone means that an operator's undo of the key has deleted its timers and scheduled messages.
 	WasUndone bool `json:"was_undone"`
+	// WasSkipped means that the first run has returned inbox.Skip.
+	WasSkipped bool `json:"was_skipped,omitzero"`
+	// Scheduled lists the key's timers and scheduled messages that still wait. It maps the message id of each to its destination.
+	Scheduled map[string]string `json:"scheduled,omitempty"`
+	// Canceled has those that the take-back of a pipeline has canceled. It has committed, so the new run may set them again.
+	Canceled []Timer `json:"canceled,omitempty"`
+}
+
+// Timer names a timer by its job's destination and its id, or a scheduled message by its id alone.
+type Timer struct {
+	Destination string `json:"destination"`
+	ID          string `json:"id"`
 }
 
 // ReopenOptions configure Batch.Reopen.
@@ -65,6 +77,4 @@ type Reopened struct {
 	Reverted string
 	// MessageKey is the reopened key, which during a key change may be the message's previous one.
 	MessageKey string
-	// Scheduled lists the key's scheduled messages that still wait. It maps the id of each to its destination.
-	Scheduled map[string]string
 }

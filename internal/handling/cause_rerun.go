@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // In a repair, an operator runs a fixed handler again for a key that is already handled. A take-back, which is a
@@ -28,6 +30,11 @@ type Rerun struct {
 	MessageKey string
 	// Scheduled has the destinations of the first run's scheduled messages that still wait, by id. It may be nil.
 	Scheduled map[string]string
+	// WasSkipped means that the first run has returned inbox.Skip, usually before it has set a timer.
+	WasSkipped bool
+	// Restores has the timers that the take-back has canceled in an earlier transaction, as in a pipeline. It is too late to
+	// reject that take-back, so the handler really sets these timers.
+	Restores []Timer
 
 	mu        sync.Mutex
 	unlisted  map[string]bool // the destinations that the handler has used while HasList is false
@@ -39,12 +46,15 @@ type Rerun struct {
 }
 
 // Timer names a timer by its job's destination and its id, or a scheduled message by its id alone.
-type Timer struct{ Destination, ID string }
+type Timer = driver.Timer
 
 // SetRerun makes r the run of a repair. Call it before the handler.
 func (r *Run) SetRerun(rerun *Rerun) {
 	rerun.unlisted, rerun.unmatched, rerun.matched = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	rerun.canceled = map[Timer]bool{}
+	for _, timer := range rerun.Restores {
+		rerun.matched[timer.ID] = true
+	}
 	r.rerun = rerun
 }
 
@@ -84,15 +94,29 @@ func (r *Run) NoteSet(timer Timer) {
 	delete(r.rerun.canceled, timer)
 }
 
-// ReliesOn records that the handler sets a timer. A repair does not create that timer, but relies on the one from the
-// first run. If the take-back has canceled that one, committing the run would lose the timer, so Err then returns an
-// error.
-func (r *Rerun) ReliesOn(timer Timer) {
+// Canceled returns the timers that the take-back has canceled, and not set again. r may be nil.
+func (r *Rerun) Canceled() []Timer {
+	if r == nil {
+		return nil
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.canceled[timer] {
+	return slices.Collect(maps.Keys(r.canceled))
+}
+
+// ReliesOn records that the handler sets a timer for a destination. A repair does not create that timer, but relies on the one
+// from the first run. Committing the run would lose the timer if the take-back has canceled that one, or if the first run was
+// skipped without it. Err then returns an error.
+func (r *Rerun) ReliesOn(timer Timer, destination string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.canceled[timer]:
 		r.lost = fmt.Errorf("the take-back has canceled %q, which the handler sets, but a repaired handler creates no timer or scheduled message. "+
 			"Let the take-back set it again under that id, or leave it and correct its content with --resend", timer.ID)
+	case r.WasSkipped && slices.Contains(r.Resend, destination) && !slices.Contains(slices.Collect(maps.Values(r.Scheduled)), destination):
+		r.lost = fmt.Errorf("the first run was skipped and has nothing waiting for %s, but a repaired handler creates no timer or scheduled message. "+
+			"Repair the skipped keys with --sent-nothing, or leave that name out of --resend if they have set it before", destination)
 	}
 }
 
@@ -126,7 +150,7 @@ func (r *Rerun) Reschedules(destination, id string, isRandom bool) error {
 
 func errUnknownID(destination, why string) error {
 	return fmt.Errorf("the handler schedules a message for %q, but a repair cannot return the id from the first run: %s. "+
-		"Let the handler keep the id that it has stored, and leave Schedule out if the message has the header %s", destination, why, HeaderRepaired)
+		"Let the handler keep the id that it has stored, and leave Schedule out if inbox.InRepair is true", destination, why)
 }
 
 // Err returns the reason why the run must not commit, or nil. Call it after the handler has returned. r may be nil.

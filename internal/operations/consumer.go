@@ -143,13 +143,8 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 			return false, inUseError("it has a live instance: stop it; after a crash, wait " + driver.InstanceTimeout.String())
 		}
 	}
-	var pending bool
-	err = a.run(ctx, statement(`select exists (select 1 from @inbox_parked as p where p.consumer = $1 and `+sqlstore.IsPending+`)`, name).Scan(&pending))
-	if err != nil {
+	if err := a.requireDrained(ctx, name); err != nil {
 		return false, err
-	}
-	if pending {
-		return false, inUseError("parked messages wait for it: run or discard them; `ackafter dead list --all` shows them")
 	}
 	// driver.RetiredAt in last_seen_at marks the name as retired. A process that starts meanwhile stores its
 	// heartbeats again, and they take precedence over that value.
@@ -167,4 +162,24 @@ func (a *Admin) retire(ctx context.Context, name string) (changed bool, err erro
 	}
 	action := PastAction{Action: "retire", Consumer: name}
 	return a.writeAction(ctx, &action, func(run sqlstore.Runner) (bool, error) { return true, run(ctx, writes...) })
+}
+
+// requireDrained fails while messages, jobs or timers wait for a consumer. A retired consumer does not keep its keys for the
+// duplicates among them.
+func (a *Admin) requireDrained(ctx context.Context, name string) error {
+	const showJobs = "jobs or timers wait for it: let them run, or remove them; `ackafter outbox list` and `ackafter timer list` show them"
+	for _, waiting := range []struct{ rows, of, advice string }{
+		{`@inbox_parked as p where p.consumer = $1 and ` + sqlstore.IsPending, name, "parked messages wait for it: run or discard them; `ackafter dead list --all` shows them"},
+		{`@inbox_scheduled where destination = $1`, driver.JobDestination(name), showJobs},
+		{`@inbox_outbox where destination = $1`, driver.JobDestination(name), showJobs},
+	} {
+		found, err := sqlstore.Query(ctx, a.read, statement(`select 1 from `+waiting.rows+` limit 1`, waiting.of), func(one *int) []any { return []any{one} })
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			return inUseError(waiting.advice)
+		}
+	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/internal/cron"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
@@ -40,7 +41,10 @@ func (a *Admin) RenameConsumer(ctx context.Context, r RenameRequest) (done Repai
 	case r.From == r.To:
 		err = errors.New("the names must differ")
 	default:
-		args := map[string]string{"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": driver.RenamedDefinition(r.To), "job": driver.JobDestination(r.From)}
+		args := map[string]string{
+			"from": r.From, "to": r.To, "tenant": r.Tenant, "renamed": driver.RenamedDefinition(r.To),
+			"job": driver.JobDestination(r.From), "queue": driver.JobDestination(r.To),
+		}
 		action := PastAction{Action: "rename", Tenant: r.Tenant, Consumer: r.To}
 		var record *actionRecord
 		if !r.DryRun {
@@ -98,6 +102,7 @@ func (r *rename) run(ctx context.Context) error {
 	for _, table := range outboxTables {
 		r.Outbox += r.count(ctx, `@`+table+r.old())
 	}
+	r.moveJobs(ctx)
 	r.moveRegistration(ctx)
 	r.storeNotices(ctx)
 	r.moveMessages(ctx)
@@ -168,9 +173,10 @@ func (r *rename) checkNames(ctx context.Context) error {
 	to, _ := r.definition(ctx, ":to")
 	empty := !r.any(ctx, `@inbox`+r.old()) && !r.any(ctx, `@inbox_parked`+r.old())
 	switch {
-	case r.any(ctx, `@inbox_bindings where consumer = :from and kind = '`+string(driver.BindsQueue)+`' and name = :job`):
-		// The old name reads a job's queue.
-		return errors.New("it is a job, whose timers keep the old name: add a job with the new name, and run both until the old one has nothing left")
+	case from == cron.Key.Definition():
+		return errors.New("it is a schedule: add one with the new name and a From, and then retire the old one")
+	case r.Tenant != "" && r.any(ctx, `@inbox_bindings where consumer = :from and name = :job`):
+		return errors.New("it is a job, which moves with all its tenants")
 	case empty && successor != "":
 		return fmt.Errorf("%w: it was already renamed to %q", inbox.ErrNotFound, successor)
 	case empty && r.Tenant != "":
@@ -214,6 +220,20 @@ func (r *rename) checkStopped(ctx context.Context) error {
 			"would handle duplicates again: make sure that none does, and confirm that with Stopped (--stopped)")
 	}
 	return nil
+}
+
+// moveJobs gives the new name the waiting jobs and the timers, if the old name is a job. It runs before moveRegistration,
+// because the new name must not inherit the old one's queue.
+func (r *rename) moveJobs(ctx context.Context) {
+	if r.Tenant != "" {
+		return
+	}
+	r.write(ctx, `delete from @inbox_bindings where consumer = :from and name = :job`)
+	for _, table := range outboxTables {
+		if r.any(ctx, `@`+table+` where destination = :job`) {
+			r.write(ctx, `update @`+table+` as o set destination = :queue where o.destination = :job`)
+		}
+	}
 }
 
 // moveRegistration gives the new name the old name's registration. Unless only a tenant moves, it also moves the bindings

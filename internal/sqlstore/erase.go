@@ -417,10 +417,14 @@ func (s *eraser) eraseParked(ctx context.Context, e *erasure, done *driver.Erase
 	return s.commit(ctx, done, func(run Runner, n *driver.Erased, _ *int) error {
 		writes := DiscardRows(ids, e.Note, &n.Parked)
 		if e.Keys {
-			writes = append(writes, statement(`delete from @inbox_parked as p {force-index primary} where id {in-ids $1} and state = 'discarded'`, IDList(ids)).Count(&n.Parked))
+			writes = append(writes, deleteDiscarded(ids).Count(&n.Parked))
 		}
 		return run(ctx, writes...)
 	})
+}
+
+func deleteDiscarded(ids []int64) Statement {
+	return statement(`delete from @inbox_parked as p {force-index primary} where id {in-ids $1} and state = 'discarded'`, IDList(ids))
 }
 
 // eraseOutbox deletes unpublished messages.

@@ -75,14 +75,7 @@ func (s *eraser) eraseCausedJobs(ctx context.Context, e *erasure, done *driver.E
 	done.Busy += jobs.busy
 	done.Left = done.Left || len(jobs.parked) > limit || len(jobs.kept) == limit
 	for _, row := range jobs.parked[:min(len(jobs.parked), limit)] {
-		err := s.commit(ctx, done, func(run Runner, n *driver.Erased, _ *int) error {
-			// The steps and actions under the key of a conflict belong to the job that has got the key first.
-			isSecond := row.Reason == driver.ReasonConflict || row.Reason == driver.ReasonResent
-			if err := run(ctx, DiscardRows([]int64{row.ID}, e.Note, &n.Parked)...); err != nil || n.Parked == 0 || isSecond {
-				return err
-			}
-			return run(ctx, eraseTracesOf(Key(row.Key), n)...)
-		})
+		err := s.commit(ctx, done, func(run Runner, n *driver.Erased, _ *int) error { return discardJob(ctx, run, &row, e.Note, n) })
 		if err != nil {
 			return err
 		}
@@ -100,6 +93,29 @@ func (s *eraser) eraseCausedJobs(ctx context.Context, e *erasure, done *driver.E
 		}
 	}
 	return nil
+}
+
+// discardJob discards a failing or dead job, and erases what else is stored of it.
+func discardJob(ctx context.Context, run Runner, row *driver.ParkedRecord, note string, n *driver.Erased) error {
+	ids := []int64{row.ID}
+	// The steps and actions under the key of a conflict belong to the job that has got the key first.
+	isSecond := row.Reason == driver.ReasonConflict || row.Reason == driver.ReasonResent
+	if err := run(ctx, DiscardRows(ids, note, &n.Parked)...); err != nil || n.Parked == 0 || isSecond {
+		return err
+	}
+	if err := run(ctx, eraseTracesOf(Key(row.Key), n)...); err != nil {
+		return err
+	}
+	// Another cause may add a keyed job again, and the discarded row would stop that. So the row stays only if a pipeline
+	// has begun the job, which could not continue without the data of its steps.
+	keyed, err := KeyedJobNames(ctx, run)
+	if err != nil || !slices.Contains(keyed, row.Consumer) {
+		return err
+	}
+	if hasBegun, err := exists(ctx, run, `from @inbox as i where `+IsKey, Key(row.Key).Args()...); err != nil || hasBegun {
+		return err
+	}
+	return run(ctx, deleteDiscarded(ids))
 }
 
 // eraseTracesOf returns the writes that erase the data in a job's pipeline steps and in its entries of the audit log.

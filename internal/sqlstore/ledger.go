@@ -26,7 +26,7 @@ type Ledger struct {
 	broken  error // why the batch cannot commit
 
 	notes   keyNotes        // what Skipped and HandledWith store with the keys
-	jobs    []Statement     // what RanJob stores with the keys
+	writes  []Statement     // what RanJob and TookBack store
 	untried []driver.Parked // new parked rows that are written with the commit, see ParkAtCommit
 	waiting []lane          // the lanes in which a message was parked behind an earlier one
 
@@ -148,9 +148,19 @@ func (l *Ledger) Skipped(i int, reason string) { l.notes.skipped(ClaimKey(l.Clai
 // HandledWith implements driver.BatchNotes.HandledWith.
 func (l *Ledger) HandledWith(i int, names string) { l.notes.handledWith(ClaimKey(l.Claim(i)), names) }
 
+// ContinuedWith implements driver.BatchNotes.ContinuedWith.
+func (l *Ledger) ContinuedWith(i int, names string) {
+	l.notes.continuedWith(ClaimKey(l.Claim(i)), names)
+}
+
+// TookBack implements driver.BatchNotes.TookBack.
+func (l *Ledger) TookBack(i int, rerun *driver.Rerun) {
+	l.writes = append(l.writes, storeRerun(ClaimKey(l.Claim(i)), rerun))
+}
+
 // RanJob implements driver.BatchNotes.RanJob.
 func (l *Ledger) RanJob(i int, m *broker.Message) {
-	l.jobs = append(l.jobs, keepJob(l.Claim(i), m, len(l.jobs)))
+	l.writes = append(l.writes, keepJob(l.Claim(i), m, len(l.writes)))
 }
 
 // ParkAtCommit records that the message of entry i is parked, but leaves the insert of its row until the commit, when

@@ -39,7 +39,7 @@ type Plan struct {
 // Plan returns the writes that precede COMMIT. mayHaveIgnoredRows says that the claims have ignored the parked table (see
 // driver.BeginOptions.IgnoreParked), and that the store cannot rule out a row there.
 func (l *Ledger) Plan(mayHaveIgnoredRows bool) Plan {
-	p := Plan{Untried: l.untried, Notes: append(l.notes.statements(), l.jobs...), StartsLease: l.newLease != nil}
+	p := Plan{Untried: l.untried, Notes: append(l.notes.statements(), l.writes...), StartsLease: l.newLease != nil}
 	for _, i := range l.order {
 		if l.IsKept(i) {
 			p.Overtakes = append(p.Overtakes, overtake(l.Claim(i), &l.entries[i])...)

@@ -135,6 +135,10 @@ func (n *keyNotes) skipped(k Key, reason string) {
 
 func (n *keyNotes) handledWith(k Key, names string) { n.add(k, `handled_with = $4`, names) }
 
+func (n *keyNotes) continuedWith(k Key, names string) {
+	n.add(k, `handled_with = case when handled_with = $4 then handled_with end`, names)
+}
+
 // add notes an assignment for the key k, and groups k with the other keys that get the same note.
 func (n *keyNotes) add(k Key, assignment, value string) {
 	note := keyNote{k.Tenant, k.Consumer, assignment, value}

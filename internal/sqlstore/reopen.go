@@ -105,15 +105,17 @@ func (d *Dialect) Reopen(ctx context.Context, run Runner, c *driver.Claim, entry
 	if err := r.lockKey(ctx, entry.Claimed()); err != nil {
 		return driver.Reopened{}, err
 	}
-	finish := r.finish
+	if err := r.readScheduled(ctx); err != nil {
+		return driver.Reopened{}, err
+	}
+	writes := []Statement{crossOff(r.key, c.Repair)} // The handler runs in this transaction.
 	if o.ForPipeline {
-		finish = r.restart
+		var err error
+		if writes, err = r.restart(ctx); err != nil {
+			return driver.Reopened{}, err
+		}
 	}
-	writes, err := finish(ctx)
-	if err == nil {
-		err = run(ctx, append(r.renew(), writes...)...)
-	}
-	if err != nil {
+	if err := run(ctx, append(r.renew(), writes...)...); err != nil {
 		return driver.Reopened{}, err
 	}
 	*entry = driver.Entry{Outcome: driver.FirstAttempt}
@@ -201,8 +203,9 @@ func (r *reopening) lockKey(ctx context.Context, isNew bool) error {
 	var handledAt time.Time
 	if !isNew {
 		var stored []byte
-		query := statement(`select i.processed_at, i.fingerprint, coalesce(i.first_fingerprint, i.fingerprint) from @inbox as i where `+IsKey+` {lock i}`, r.key.Args()...)
-		if err := r.run(ctx, query.Scan((*column.Time)(&handledAt), &stored, &r.result.Fingerprint)); err != nil {
+		query := statement(`select i.processed_at, i.fingerprint, coalesce(i.first_fingerprint, i.fingerprint), `+SkipReason+` is not null
+from @inbox as i where `+IsKey+` {lock i}`, r.key.Args()...)
+		if err := r.run(ctx, query.Scan((*column.Time)(&handledAt), &stored, &r.result.Fingerprint, &r.result.WasSkipped)); err != nil {
 			return err
 		}
 		// Without conflicts to replace, the sender has not corrected the message.
@@ -241,18 +244,16 @@ func crossOff(k Key, repair string) Statement {
 	return statement(`delete from @inbox_repair_keys as i where `+IsKey+` and {filter i.repair_id = $4}`, k.Args(repair)...)
 }
 
-// finish is for a handler that runs in this transaction. It returns the write that removes the key from the plan, and
-// reads the key's scheduled messages into the result. It skips that query if the plan lists none, so a service without
-// an outbox needs no privilege on inbox_scheduled.
-func (r *reopening) finish(ctx context.Context) ([]Statement, error) {
-	writes := []Statement{crossOff(r.key, r.claim.Repair)}
+// readScheduled reads the key's scheduled messages into the result. It skips that query if the plan lists none, so a service
+// without an outbox needs no privilege on inbox_scheduled.
+func (r *reopening) readScheduled(ctx context.Context) error {
 	if r.plan.scheduled == "" {
-		return writes, nil
+		return nil
 	}
 	r.result.Scheduled = map[string]string{}
 	query := statement(`select message_id, destination from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
 where message_id {in-texts $1} and {filter `+CauseTenant+` = $4 and consumer = $2 and message_key = $3} {replan}`, r.plan.scheduled, r.key.Consumer, r.key.MessageKey, r.key.Tenant)
-	return writes, r.run(ctx, query.Each(func(rows Rows) error {
+	return r.run(ctx, query.Each(func(rows Rows) error {
 		var id, destination string
 		err := rows.Scan(&id, &destination)
 		r.result.Scheduled[id] = destination
@@ -267,13 +268,17 @@ func (r *reopening) restart(ctx context.Context) ([]Statement, error) {
 	c := r.claim
 	args := r.key.Args()
 	notices, err := r.sql.NoticesOf(ctx, r.run, statement(`from @inbox_steps as s where s.tenant = $1 and s.consumer = $2 and s.message_key = $3 and `+IsOpenCall, args...))
-	marker := &driver.Step{Name: repairStep, Kind: driver.KindRepair, Status: driver.StepDone, Attempts: 1, Request: []byte(jsonText(r.result.Rerun))}
 	return append(notices,
 		deleteSteps(r.key),
-		storeStep(r.key, marker, nil),
+		storeRerun(r.key, &r.result.Rerun),
 		statement(`update @inbox as i set status = 'processing', lease_until = null, token = null where `+IsKey, args...),
 		statement(`update @inbox_repair_keys as i set is_restarted = true, error = null where `+IsKey, args...),
 		statement(`update @inbox_parked set tenant = $2, message_key = $3, fingerprint = $4, event_time = {time $5} where id = $1 {replan}`,
 			c.Parked.ID, r.key.Tenant, r.key.MessageKey, NotNull(r.fingerprint), Micros(PortableTime(c.EventTime))),
 	), err
+}
+
+// storeRerun returns the write of the step that marks a pipeline's run as that of a repair.
+func storeRerun(k Key, rerun *driver.Rerun) Statement {
+	return storeStep(k, &driver.Step{Name: repairStep, Kind: driver.KindRepair, Status: driver.StepDone, Attempts: 1, Request: []byte(jsonText(rerun))}, nil)
 }

@@ -142,6 +142,8 @@ type Notes struct{}
 func (Notes) Sealed() bool                  { return false }
 func (Notes) Skipped(int, string)           {}
 func (Notes) RanJob(int, *broker.Message)   {}
+func (Notes) ContinuedWith(int, string)     {}
+func (Notes) TookBack(int, *driver.Rerun)   {}
 func (Notes) HandledWith(int, string)       {}
 func (Notes) TxUnused() bool                { return false }
 func (Notes) NewFindings() []driver.Finding { return nil }
