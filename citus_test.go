@@ -12,5 +12,6 @@ func TestCitusJobs(t *testing.T) {
 		TestAKeyedPipelineJobKeepsItsArgumentsAfterARetry, TestEachSlotRunsOnceAndInOrder, TestLatestOnlySkipsTheSlotsOfAStopAndAPause,
 		TestAChangedScheduleNeedsATime, TestOnlyRetireEndsASchedule, TestAtSetsATimerForATime,
 		TestABusyProcessLeavesItsJobsToAFreeOne, TestOtherJobsRunBesideALongLane,
+		TestAFirstKeyWithATenantFindsTheEarlierRun, TestADeadJobTakesTheTenantOfItsFirstKey, TestARenamedJobKeepsItsKeysAndWhatWaits,
 		TestARunningJobIsNotOverdue, TestPartsShareTheSearchesForWork, TestPartsShareTheirHeartbeats)
 }

@@ -100,7 +100,7 @@ func onSharedTables(t *testing.T) *terminal {
 		`delete from inbox_scheduled; delete from inbox_pauses; select setval('inbox_scheduled_id_seq', 1, false)`,
 		`truncate inbox_parked, inbox_consumers, inbox_horizons, inbox_runs, inbox_marks, inbox_purges, inbox_rereads, inbox_outbox_leases, inbox_instances, inbox_actions restart identity`,
 		`truncate inbox_checkpoints, inbox_losses, inbox_notices, inbox_repairs, inbox_repair_keys, inbox_bindings, inbox_called_keys`,
-		`delete from inbox_schedules; drop table if exists totals, bookings`,
+		`delete from inbox_schedules; drop table if exists totals, bookings, effects`,
 		`insert into inbox_purges default values; select setval('inbox_outbox_id_seq', 1, false)`)
 	return &term
 }
@@ -117,6 +117,8 @@ func TestCitusCommands(t *testing.T) {
 		"purge": TestPurge, "purge grace": TestPurgeGrace, "replay": TestReplayPlanOnBoth, "show": TestShow, "show horizon": TestShowBehindHorizon,
 		"show matches": TestShowMatches, "stats": TestStats, "ui": TestUI, "tenants": testSeveralTenants,
 		"undo": TestUndo, "undo unfinished": TestUndoOfUnfinishedWork, "rename": TestRename, "rename tenant": TestRenameTenant,
+		"undo by the cause's tenant": TestUndoAndErasureFindMessagesByTheTenantOfTheirCause, "timer of a tenant": TestTimersOfAnotherTenantBelongToTheirKey,
+		"timer of a pipeline": TestPipelineSetsAgainWhatItsTakeBackHasCanceled, "continued pipeline": TestPlanHasARunThatAWrongPipelineHasContinued,
 		"rename running": TestRenameOfARunningConsumer, "rename merges": TestRenameMerges, "rename lanes": TestRenameMergesLanes,
 		"repairs of a pipeline": TestRepairsOfAPipeline, "scheduled": TestScheduledMessages, "actions": TestActions,
 		"records": TestEveryActionLeavesOneRecord, "open calls": TestChangesWarnOfOpenCalls, "outbox bodies": TestOutboxBodiesCanBeSaved,
