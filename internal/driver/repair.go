@@ -3,6 +3,8 @@ package driver
 import (
 	"errors"
 	"fmt"
+
+	"github.com/ackafter/ackafter/internal/handling"
 )
 
 // This file has the types of a repair, in which an operator runs handled keys again after fixing a wrong handler. The
@@ -48,13 +50,7 @@ type Rerun struct {
 	// Scheduled lists the key's timers and scheduled messages that still wait. It maps the message id of each to its destination.
 	Scheduled map[string]string `json:"scheduled,omitempty"`
 	// Canceled has those that the take-back of a pipeline has canceled. It has committed, so the new run may set them again.
-	Canceled []Timer `json:"canceled,omitempty"`
-}
-
-// Timer names a timer by its job's destination and its id, or a scheduled message by its id alone.
-type Timer struct {
-	Destination string `json:"destination"`
-	ID          string `json:"id"`
+	Canceled []handling.Timer `json:"canceled,omitempty"`
 }
 
 // ReopenOptions configure Batch.Reopen.

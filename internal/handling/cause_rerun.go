@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-
-	"github.com/ackafter/ackafter/internal/driver"
 )
 
 // In a repair, an operator runs a fixed handler again for a key that is already handled. A take-back, which is a
@@ -45,8 +43,12 @@ type Rerun struct {
 	lost      error
 }
 
-// Timer names a timer by its job's destination and its id, or a scheduled message by its id alone.
-type Timer = driver.Timer
+// Timer names a timer by its job's destination and its id, or a scheduled message by its id alone. Its JSON is a stored
+// format.
+type Timer struct {
+	Destination string `json:"destination"`
+	ID          string `json:"id"`
+}
 
 // SetRerun makes r the run of a repair. Call it before the handler.
 func (r *Run) SetRerun(rerun *Rerun) {
