@@ -48,9 +48,7 @@ func (tx *transaction) beginRerun(t *task, m *Message, run *handling.Run) {
 		rerun.HasList = true
 	}
 	run.SetRerun(rerun)
-	if t.repair != nil {
-		t.repair.rerun = rerun
-	}
+	t.repair.limitBy(rerun)
 }
 
 // handleRepair reopens the key of a repair's message, which is alone in tx, and runs it again.
@@ -104,8 +102,9 @@ func (tx *transaction) restartPipeline(ctx context.Context, t *task) (err error)
 		if err := tx.handleReopened(ctx, t); err != nil || tx.isGivenUp {
 			return err
 		}
-		if t.repair.Canceled = t.repair.rerun.Canceled(); len(t.repair.Canceled) > 0 {
-			tx.db.Notes().TookBack(t.index, &t.repair.Rerun)
+		stored := t.repair.Rerun
+		if stored.Canceled = t.repair.rerun.Canceled(); len(stored.Canceled) > 0 {
+			tx.db.Notes().TookBack(t.index, &stored)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, job.StatementTimeout)

@@ -138,6 +138,13 @@ type repairRun struct {
 	rerun *handling.Rerun
 }
 
+// limitBy records the limits of the handler's run. r is nil if that run continues a pipeline that a repair has restarted.
+func (r *repairRun) limitBy(rerun *handling.Rerun) {
+	if r != nil {
+		r.rerun = rerun
+	}
+}
+
 // check returns an error if a handler has succeeded without the take-back that it needs. r is nil outside a repair.
 func (r *repairRun) check() error {
 	if r == nil || r.TakeBack == "" || r.isTakenBack {

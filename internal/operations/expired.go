@@ -58,6 +58,9 @@ where ` + sqlstore.IsNotAwaited
 
 // countExpired counts some keys by consumer. from is the SQL after FROM that selects them.
 func (a *Admin) countExpired(ctx context.Context, from string, args ...any) (all []ExpiredKeys, err error) {
+	if err := a.detectCitus(ctx); err != nil {
+		return nil, err
+	}
 	err = a.query(ctx, `select consumer, count(*), min(expires_at) from `+from+` group by consumer order by consumer`, func(rows sqlstore.Rows) error {
 		var e ExpiredKeys
 		err := rows.Scan(&e.Consumer, &e.Count, (*column.Time)(&e.Oldest))

@@ -327,7 +327,7 @@ func (r *rename) moveMessages(ctx context.Context) {
 	r.move(ctx, "inbox_replays", r.where(), sameKey)
 	r.move(ctx, "inbox_starts", r.where(), sameMessage)
 	for _, table := range outboxTables {
-		r.write(ctx, `update @`+table+` as o set consumer = :to where o.consumer = :from and :tenant in ('', `+sqlstore.CauseTenant+`)`)
+		r.write(ctx, `update @`+table+` as o set consumer = :to where o.consumer = :from and (:tenant = '' or `+sqlstore.HasCauseTenant(":tenant")+`)`)
 	}
 	for _, table := range []string{"inbox_parked", "inbox"} { // the jobs that the consumer has caused
 		r.change(ctx, sqlstore.Change{Table: table, As: "o", Set: `cause_consumer = :to`, Where: `o.cause_consumer = :from and :tenant in ('', o.tenant)`})

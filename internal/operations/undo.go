@@ -83,11 +83,12 @@ func (r *UndoRequest) key(messageKey string) inbox.Key {
 // These conditions take the arguments that undoing.args returns.
 const (
 	ofUndoneKeys = `tenant = $1 and consumer = $2 and message_key {in-texts $3} {replan}`
-	// causedByKeys is for the outbox and the scheduled messages.
-	causedByKeys = sqlstore.CauseTenant + ` = $1 and consumer = $2 and message_key {in-texts $3} {replan}`
 	// A discarded conflict stays, so that its body still cannot run under the key.
 	isUndoneDiscard = `state = 'discarded' and reason <> '` + string(inbox.ReasonConflict) + `'`
 )
+
+// causedByKeys is ofUndoneKeys for the outbox and the scheduled messages.
+var causedByKeys = sqlstore.HasCauseTenant("$1") + ` and consumer = $2 and message_key {in-texts $3} {replan}`
 
 // undoneRows returns the condition that selects the rows of the given keys, in a table with an index on the key. On
 // PostgreSQL it forces one index lookup for each key. With the plain condition ofUndoneKeys, a planner that expects the

@@ -20,7 +20,7 @@ var forThisModule = []string{
 	"kafka.OpenGroup", "kafka.OpenRange", // for the command
 
 	// These pass between the engine and a store.
-	"driver.Batch.Reopen", "driver.BeginOptions.Fence", "driver.BeginOptions.Order", "driver.Claim.Parked", "driver.Entry.Rerun",
+	"driver.Batch.Reopen", "driver.Batch.TookBack", "driver.BeginOptions.Fence", "driver.BeginOptions.Order", "driver.Claim.Parked", "driver.Entry.Rerun",
 	"driver.OutboxRecord.Mode", "driver.Parked.Lease",
 }
 

@@ -84,7 +84,7 @@ func AddScheduled(ctx context.Context, d *Dialect, run Runner, r *driver.OutboxR
 // scheduled. It finds that row by its timer id, or else by its message id. The row must have been added by the handler
 // of the same message as r.
 func revise(r *driver.OutboxRecord) Statement {
-	const hasCause = ` and {filter consumer = $4 and message_key = $5 and ` + CauseTenant + ` = coalesce($11, tenant)}`
+	hasCause := ` and {filter consumer = $4 and message_key = $5 and ` + HasCauseTenant("$11") + `}`
 	change := Change{
 		Table: "inbox_scheduled", As: "o", Hint: `{indexed-by inbox_scheduled_timer}`, Where: isTimer + hasCause,
 		Set: `lane = $6, broker_key = $7, headers = $8, body = $9, job_key = $10`,
@@ -95,7 +95,7 @@ func revise(r *driver.OutboxRecord) Statement {
 	}
 	m := &r.Message
 	return change.With(r.Tenant, r.Destination, cmp.Or(r.TimerID, m.ID), r.Consumer, column.Key(r.MessageKey), r.Lane, m.Key, column.EncodeHeaders(m.Headers), m.Body,
-		column.Key(r.JobKey), r.CauseTenant)
+		column.Key(r.JobKey), *cmp.Or(r.CauseTenant, &r.Tenant))
 }
 
 // CancelScheduled implements driver.OutboxWriter.CancelScheduled. It reports whether it has deleted a row. If a relay

@@ -33,9 +33,12 @@ const maxChunkBytes = 1 << 20
 // insertedColumns are the columns of a new row. insertedArgs returns the values for all of them except created_at.
 const insertedColumns = `tenant, destination, lane, message_id, broker_key, headers, body, consumer, message_key, job_key, cause_tenant, created_at`
 
-// CauseTenant is the tenant of the message that has caused a row of inbox_outbox or inbox_scheduled. The row's own tenant can be
-// another, because a handler may name one for a timer, a keyed job or a message.
-const CauseTenant = `coalesce(cause_tenant, tenant)`
+// HasCauseTenant returns the condition that the message which has caused a row of inbox_outbox or inbox_scheduled has the tenant in
+// the parameter. The row's own tenant can be another, because a handler may name one for a timer, a keyed job or a message.
+// COALESCE would fail on Citus, where the two columns have different collations.
+func HasCauseTenant(parameter string) string {
+	return `(cause_tenant = ` + parameter + ` or cause_tenant is null and tenant = ` + parameter + `)`
+}
 
 // insertedArgs returns the values of a row whose keys are in their stored form.
 func insertedArgs(r *driver.OutboxRecord) []any {

@@ -252,7 +252,7 @@ func (r *reopening) readScheduled(ctx context.Context) error {
 	}
 	r.result.Scheduled = map[string]string{}
 	query := statement(`select message_id, destination from @inbox_scheduled as o {indexed-by inbox_scheduled_message}
-where message_id {in-texts $1} and {filter `+CauseTenant+` = $4 and consumer = $2 and message_key = $3} {replan}`, r.plan.scheduled, r.key.Consumer, r.key.MessageKey, r.key.Tenant)
+where message_id {in-texts $1} and {filter `+HasCauseTenant("$4")+` and consumer = $2 and message_key = $3} {replan}`, r.plan.scheduled, r.key.Consumer, r.key.MessageKey, r.key.Tenant)
 	return r.run(ctx, query.Each(func(rows Rows) error {
 		var id, destination string
 		err := rows.Scan(&id, &destination)
