@@ -38,8 +38,9 @@ func TestOneOfSimultaneousPausesIsStored(t *testing.T) {
 	t.Parallel()
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		s.handle(t, event("1", "paid"))
-		_, err := s.admin.As("", "").Pause(t.Context(), "billing", time.Microsecond, "has ended")
+		_, err := s.admin.As("", "").Pause(t.Context(), "billing", time.Hour, "has ended")
 		noError(t, err)
+		s.exec(t, "update inbox_pauses set until = paused_at")
 		var operators sync.WaitGroup
 		for i := range 4 {
 			operators.Go(func() {
