@@ -61,8 +61,9 @@ func TakeBackBulk[Tx any](name string, takeBack, handler BulkHandler[Tx]) BulkHa
 }
 
 // InRepair reports whether ctx belongs to a handler that a repair runs for the second time. Such a handler creates and cancels no
-// timer or scheduled message, so a Cancel returns false although the timer may still wait. The result is false in a take-back, and
-// in a repair with --sent-nothing. InRepair may be called concurrently.
+// timer or scheduled message, so a Cancel returns false although the timer may still wait. Only a pipeline sets again what
+// its take-back has canceled. The result is false in a take-back, and in a repair with --sent-nothing.
+// InRepair may be called concurrently.
 func InRepair(ctx context.Context) bool { return handling.CauseOf(ctx).Run.Rerun() != nil }
 
 // bind returns a function that calls handler with tx and m, or does nothing if handler is nil.

@@ -173,11 +173,11 @@ func (a *Admin) requireDrained(ctx context.Context, name string) error {
 		{`@inbox_scheduled where destination = $1`, driver.JobDestination(name), showJobs},
 		{`@inbox_outbox where destination = $1`, driver.JobDestination(name), showJobs},
 	} {
-		found, err := sqlstore.Query(ctx, a.read, statement(`select 1 from `+waiting.rows+` limit 1`, waiting.of), func(one *int) []any { return []any{one} })
+		found, err := sqlstore.Exists(ctx, a.read, `from `+waiting.rows, waiting.of)
 		if err != nil {
 			return err
 		}
-		if len(found) > 0 {
+		if found {
 			return inUseError(waiting.advice)
 		}
 	}

@@ -100,7 +100,7 @@ func (r *rename) run(ctx context.Context) error {
 	r.Parked = r.count(ctx, `@inbox_parked`+r.old())
 	r.Steps = r.count(ctx, `@inbox_steps`+r.old())
 	for _, table := range outboxTables {
-		r.Outbox += r.count(ctx, `@`+table+r.old())
+		r.Outbox += r.count(ctx, `@`+table+` as o`+causedByOldName)
 	}
 	r.moveJobs(ctx)
 	r.moveRegistration(ctx)
@@ -123,6 +123,9 @@ func (r *rename) run(ctx context.Context) error {
 	}
 	return nil
 }
+
+// causedByOldName is the WHERE clause for the rows o of the outbox and of the scheduled messages that the old name has added.
+var causedByOldName = ` where o.consumer = :from and (:tenant = '' or ` + sqlstore.HasCauseTenant(":tenant") + `)`
 
 // old returns the alias o and the WHERE clause that select the rows to move. Append it to the name of a table that has a
 // tenant column.
@@ -176,7 +179,7 @@ func (r *rename) checkNames(ctx context.Context) error {
 	case from == cron.Key.Definition():
 		return errors.New("it is a schedule: add one with the new name and a From, and then retire the old one")
 	case r.Tenant != "" && r.any(ctx, `@inbox_bindings where consumer = :from and name = :job`):
-		return errors.New("it is a job, which moves with all its tenants")
+		return errors.New("it is a job, which cannot be renamed for one tenant: rename it without a tenant")
 	case empty && successor != "":
 		return fmt.Errorf("%w: it was already renamed to %q", inbox.ErrNotFound, successor)
 	case empty && r.Tenant != "":
@@ -327,7 +330,7 @@ func (r *rename) moveMessages(ctx context.Context) {
 	r.move(ctx, "inbox_replays", r.where(), sameKey)
 	r.move(ctx, "inbox_starts", r.where(), sameMessage)
 	for _, table := range outboxTables {
-		r.write(ctx, `update @`+table+` as o set consumer = :to where o.consumer = :from and (:tenant = '' or `+sqlstore.HasCauseTenant(":tenant")+`)`)
+		r.write(ctx, `update @`+table+` as o set consumer = :to`+causedByOldName)
 	}
 	for _, table := range []string{"inbox_parked", "inbox"} { // the jobs that the consumer has caused
 		r.change(ctx, sqlstore.Change{Table: table, As: "o", Set: `cause_consumer = :to`, Where: `o.cause_consumer = :from and :tenant in ('', o.tenant)`})

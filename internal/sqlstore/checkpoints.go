@@ -348,7 +348,7 @@ func (c checkpoints) Peek(ctx context.Context, claims []driver.Claim) ([]driver.
 // most age old, and may have removed keys or parked messages of the consumer.
 func (c checkpoints) ErasedWithin(ctx context.Context, consumer string, age time.Duration) (bool, error) {
 	return call(ctx, c.store, ofConsumer("look for an erasure", consumer), func(ctx context.Context) (bool, error) {
-		return exists(ctx, c.readPrimary, `from @inbox_actions where action in ('forget', 'forget keys', 'undo')
+		return Exists(ctx, c.readPrimary, `from @inbox_actions where action in ('forget', 'forget keys', 'undo')
   and (consumer = $1 or consumer = '') and acted_at >= {now} - {interval $2}`, consumer, age.Microseconds())
 	})
 }

@@ -129,7 +129,7 @@ func SaveResult(ctx context.Context, run Runner, consumer, key string, result []
 		return err
 	}
 	// No row was changed. The key may still exist, because MySQL does not count a row that already has the value.
-	if found, err := exists(ctx, run, `from @inbox as i where `+IsKey+` {latest}`, StoredKey(c.Key).Args()...); err != nil || found {
+	if found, err := Exists(ctx, run, `from @inbox as i where `+IsKey+` {latest}`, StoredKey(c.Key).Args()...); err != nil || found {
 		return err
 	}
 	return fmt.Errorf("the key of consumer %q: %w", consumer, driver.ErrNotFound)

@@ -36,7 +36,7 @@ func (s *Store) LeaseCopies(ctx context.Context, r driver.CopyRequest) ([]driver
 		// Usually no copy is due. A read shows that without a write transaction, and its cost is reported to r.Pacer,
 		// which spaces out the polls.
 		search := s.newSearch(r.Pacer)
-		found, err := exists(ctx, search.read, due.Rows(), r.Consumer)
+		found, err := Exists(ctx, search.read, due.Rows(), r.Consumer)
 		search.record(0, err)
 		if err != nil || !found {
 			return nil, err

@@ -239,7 +239,7 @@ func (d *Dialect) SelectsKeys(ctx context.Context, run Runner, r *driver.EraseRe
 		if !after.IsZero() {
 			part.where.between("i.processed_at", after.Add(time.Microsecond), time.Time{})
 		}
-		if found, err := exists(ctx, run, `from @inbox as i where `+part.where.sql, part.where.args...); found || err != nil {
+		if found, err := Exists(ctx, run, `from @inbox as i where `+part.where.sql, part.where.args...); found || err != nil {
 			return found, err
 		}
 	}

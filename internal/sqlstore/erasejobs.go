@@ -112,7 +112,7 @@ func discardJob(ctx context.Context, run Runner, row *driver.ParkedRecord, note 
 	if err != nil || !slices.Contains(keyed, row.Consumer) {
 		return err
 	}
-	if hasBegun, err := exists(ctx, run, `from @inbox as i where `+IsKey, Key(row.Key).Args()...); err != nil || hasBegun {
+	if hasBegun, err := Exists(ctx, run, `from @inbox as i where `+IsKey, Key(row.Key).Args()...); err != nil || hasBegun {
 		return err
 	}
 	return run(ctx, deleteDiscarded(ids))

@@ -206,7 +206,7 @@ on conflict (consumer, source) do update set updated_at = excluded.updated_at,
 func repairHorizons(ctx context.Context, read, write Runner) error {
 	repair := Change{Table: "inbox_horizons", As: "h", Where: `h.event_time > {now}`, Lock: "try-lock", Set: `event_time = {least h.updated_at, {start}}
   - {interval coalesce((select c.retention_us from @inbox_consumers as c where c.consumer = h.consumer), 0)}`}
-	if found, err := exists(ctx, read, repair.Rows()); err != nil || !found {
+	if found, err := Exists(ctx, read, repair.Rows()); err != nil || !found {
 		return err
 	}
 	return write(ctx, repair.With())

@@ -85,7 +85,7 @@ func (d *Dialect) ReplaceRun(ctx context.Context, run Runner, k Key, replaced *d
 	if err != nil {
 		return nil, err
 	}
-	called, err := exists(ctx, run, ofRun+` and `+HasCalled, k.Args()...)
+	called, err := Exists(ctx, run, ofRun+` and `+HasCalled, k.Args()...)
 	if called || unfinishedRequest(replaced.Status, replaced.Source) {
 		writes = append(writes, d.rememberCalls([]expiring{{k, replaced.ExpiresAt}})...)
 	}

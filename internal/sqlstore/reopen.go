@@ -163,7 +163,7 @@ from @inbox_repair_keys as i {force-index primary} where `+IsKey+` and {filter i
 	case p.laneHash == nil:
 		return nil
 	}
-	isBehind, err := exists(ctx, r.run, `from @inbox_repair_keys {indexed-by inbox_repair_keys_lanes} where lane_hash = $1 and place < {bytes $2} {replan}`, *p.laneHash, p.place)
+	isBehind, err := Exists(ctx, r.run, `from @inbox_repair_keys {indexed-by inbox_repair_keys_lanes} where lane_hash = $1 and place < {bytes $2} {replan}`, *p.laneHash, p.place)
 	if isBehind {
 		return leftInPlan("it waits for an earlier key of its lane")
 	}
