@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/ackafter/ackafter"
 	"github.com/ackafter/ackafter/apptest"
 	"github.com/ackafter/ackafter/inbox"
+	"github.com/ackafter/ackafter/inbox/inboxadmin"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/operations"
 )
@@ -171,6 +173,26 @@ func TestAChangedScheduleNeedsATime(t *testing.T) {
 		r.awaitJobs()
 		r.wantBookings(fmt.Sprintf("%dT06+01 %dT07+01", last-1, last))
 		r.has(r.logged(), "this process follows that change")
+	})
+}
+
+// The key of a slot is all that a repair can run it from.
+func TestASlotCannotBeUndone(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(r *rig) {
+		var l slotLog
+		r.startCron(yearly, &l, ackafter.CronConfig{})()
+		r.stoppedSince(r.lastYear() - 1)
+		r.startCron(yearly, &l, ackafter.CronConfig{})
+		r.awaitJobs()
+		slot := r.schedule().LastSlot.UTC().Format(time.RFC3339)
+		_, err := r.admin().Undo(r.Context(), inboxadmin.UndoRequest{Consumer: "report", MessageKeys: []string{slot}})
+		if err == nil || !strings.Contains(err.Error(), "ackafter repair") {
+			r.Errorf("Undo returned %v, want an error that names the repair", err)
+		}
+		if r.count("inbox where message_key = '"+slot+"'") != 1 {
+			r.Error("the slot's key is gone")
+		}
 	})
 }
 

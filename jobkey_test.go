@@ -225,6 +225,20 @@ func (r *rig) idsOfKeyedJobs(window time.Duration) int {
 	return r.count("(select distinct message_id from inbox_outbox)")
 }
 
+func TestAFirstKeyNeedsThePreviousOne(t *testing.T) {
+	t.Parallel()
+	onEachDatabase(t, func(r *rig) {
+		app := r.newApp()
+		r.addCharges(app.Job("charge", noteCharge, nil), charge{ID: "1"})
+		stop := r.start(app)
+		r.awaitJobs()
+		stop()
+		app = r.newApp()
+		app.Job("charge", noteCharge, byID())
+		r.fails(app, "set Config.PreviousKey to outbox.KeyFunc()")
+	})
+}
+
 // A release without the key has run the job without a tenant, and has crashed before it could delete the job's row.
 func TestAFirstKeyWithATenantFindsTheEarlierRun(t *testing.T) {
 	t.Parallel()

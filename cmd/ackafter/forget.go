@@ -46,7 +46,7 @@ erase; a repair leaves out the keys all the same. It is 1 if a message was in pr
 or if many arrived meanwhile: run the command again.
 
 --undo is for a few messages whose writes you have reverted, so that a replay runs them again.
-For a wrong handler, use "ackafter repair" instead.
+For a wrong handler, and for the slots of a schedule, use "ackafter repair" instead.
 --undo takes one or more KEYs of exactly one --consumer and one --tenant;
 without --tenant, it takes only keys that have no tenant. It deletes the keys, their
 pipeline steps and their unpublished outbox messages, but keeps parked messages and dead

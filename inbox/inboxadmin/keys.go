@@ -31,7 +31,7 @@ type (
 //
 // Undo changes all keys and stores its action in one transaction. The error wraps inbox.ErrNotFound if a key was neither
 // handled nor discarded. It wraps inbox.ErrInFlight if a key's pipeline or request is unfinished, unless its
-// message was discarded.
+// message was discarded. Undo fails for a schedule, because nothing would add its slots again.
 func (a *Admin) Undo(ctx context.Context, r UndoRequest) (Repaired, error) {
 	return a.internal().Undo(ctx, r)
 }

@@ -6,8 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ackafter/ackafter/internal/handling"
 	"github.com/ackafter/ackafter/internal/schema/tables"
 	"github.com/ackafter/ackafter/internal/sqlstate"
+	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // The errors that stores wrap. Package inbox has the same values and describes each.
@@ -51,12 +53,16 @@ func (e *KeyDefinitionError) Error() string {
 			"to give the old name to a new consumer, for which every message is new, set Config.ReplacesKey to %q",
 			e.Consumer, to, e.Stored)
 	}
+	old := "the old function"
+	if e.Stored == keyfunc.Header(handling.HeaderID).Definition() {
+		old = "outbox.KeyFunc(), which is also the function of a job without a Key"
+	}
 	return fmt.Sprintf("inbox: consumer %q: another consumer, webhook or HTTP middleware may use this name, and each needs its own: "+
 		"the stored keys were made by %q, but this key function is %q; only if it is the same consumer and its key function has changed, "+
-		"set Config.PreviousKey to the old function; once its keys are purged, set Config.ReplacesKey to the stored definition instead; "+
+		"set Config.PreviousKey to %s; once its keys are purged, set Config.ReplacesKey to the stored definition instead; "+
 		"if the old function has never stored a key, as after a typo in a field's name, stop every process that still has it, "+
 		"set Config.ReplacesKey to %[2]q, and retry the dead letters with the reason \"invalid key\"",
-		e.Consumer, e.Stored, e.Now)
+		e.Consumer, e.Stored, e.Now, old)
 }
 
 // SchemaVersionError is an ErrSchemaVersion with both versions.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ackafter/ackafter/inbox"
 	"github.com/ackafter/ackafter/internal/column"
+	"github.com/ackafter/ackafter/internal/cron"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/sqlstore"
 )
@@ -49,6 +50,9 @@ func (r *UndoRequest) validate() error {
 
 // undo deletes the keys in one transaction. If any key cannot be undone, it rolls back and reports each such key.
 func (a *Admin) undo(ctx context.Context, r *UndoRequest) (Repaired, error) {
+	if err := a.rejectSchedule(ctx, r.Consumer); err != nil {
+		return Repaired{}, err
+	}
 	// Consumers lock keys in this order too.
 	keys := slices.Compact(slices.Sorted(slices.Values(r.MessageKeys)))
 	u := undoing{req: r}
@@ -67,6 +71,16 @@ func (a *Admin) undo(ctx context.Context, r *UndoRequest) (Repaired, error) {
 		u.keepHorizons(ctx)
 		return errors.Join(u.refused...)
 	})
+}
+
+// rejectSchedule fails for the name of a schedule. Its keys hold the only copy of its slots, so after an undo not even a
+// repair could run them.
+func (a *Admin) rejectSchedule(ctx context.Context, consumer string) error {
+	definition, err := a.store.KeyDefinition(ctx, consumer)
+	if definition == cron.Key.Definition() {
+		return errors.New("it is a schedule, which never adds a slot again: use `ackafter repair` to run a slot again")
+	}
+	return err
 }
 
 func (r *UndoRequest) key(messageKey string) inbox.Key {
