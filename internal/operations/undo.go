@@ -77,7 +77,10 @@ func (a *Admin) undo(ctx context.Context, r *UndoRequest) (Repaired, error) {
 // repair could run them.
 func (a *Admin) rejectSchedule(ctx context.Context, consumer string) error {
 	definition, err := a.store.KeyDefinition(ctx, consumer)
-	if definition == cron.Key.Definition() {
+	switch {
+	case errors.Is(err, inbox.ErrNotFound): // Keys can exist without a registration.
+		return nil
+	case definition == cron.Key.Definition():
 		return errors.New("it is a schedule, which never adds a slot again: use `ackafter repair` to run a slot again")
 	}
 	return err
