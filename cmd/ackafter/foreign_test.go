@@ -58,7 +58,9 @@ func TestForeignTablesAreRefused(t *testing.T) {
 			term.run("migrate", "up").expect(t, exitFailure, table+notOurs, "rename it")
 			term.wantDownRefused(table)
 			if term.isMySQL() && table != migrations.GooseTable {
-				term.wantSQLError(ups, table+notOurs)
+				if output, err := term.runClient(ups); err == nil || !strings.Contains(output, table+notOurs) {
+					t.Errorf("the client returns %v: %s, want %q", err, output, table+notOurs)
+				}
 			}
 			term.wantRows(1, "version = 7 and applied = 10", table)
 			term.exec("drop table " + table)
@@ -90,6 +92,13 @@ func TestForeignTableAmongOurs(t *testing.T) {
 
 // pipeToClient runs a script with the command-line client of MariaDB, which also works with MySQL.
 func (term *terminal) pipeToClient(script string) {
+	term.t.Helper()
+	if output, err := term.runClient(script); err != nil {
+		term.t.Fatalf("%v: %s", err, output)
+	}
+}
+
+func (term *terminal) runClient(script string) (output string, err error) {
 	t := term.t
 	t.Helper()
 	cfg := mysqltest.Parse(t, term.url)
@@ -97,9 +106,8 @@ func (term *terminal) pipeToClient(script string) {
 	noError(t, err)
 	client := exec.CommandContext(t.Context(), testenv.Program(t, "mariadb"), "--no-defaults", "--protocol=tcp", "--host="+host, "--port="+port, "--user="+cfg.User, "--password="+cfg.Passwd, cfg.DBName)
 	client.Stdin = strings.NewReader(script)
-	if output, err := client.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
+	printed, err := client.CombinedOutput()
+	return string(printed), err
 }
 
 func TestAdoptedTableOnMySQL(t *testing.T) {
