@@ -264,14 +264,16 @@ func onePurger[Tx any](s *storeSuite[Tx]) {
 	var all sync.WaitGroup
 	for range 3 {
 		all.Go(func() {
-			for range 200 {
+			for { // The rule's deadline ends this loop if the purge never finishes.
 				step, err := p.Purge(s.ctx, driver.PurgeRequest{Limit: 10, Worker: "a"})
 				if err != nil {
 					s.Errorf("Purge: %v", err)
 					return
 				}
 				deleted.Add(int64(step.Deleted))
-				if !step.Busy && !step.Left {
+				if step.Busy {
+					s.pause(5 * time.Millisecond)
+				} else if !step.Left {
 					return
 				}
 			}
