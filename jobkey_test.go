@@ -368,6 +368,7 @@ func TestForgetErasesJobsByTheirKeyAndTheirCause(t *testing.T) {
 		stop()
 		// Release 0.9.0 has stored the cause of a parked job only in its headers.
 		must(r.db.ExecContext(r.Context(), `update inbox_parked set cause_consumer = null, cause_key = null where consumer = 'plain'`))
+		must(r.admin().RetireConsumer(r.Context(), "plain")) // Its dead letters stay.
 
 		if got := r.erase(driver.EraseRequest{MessageKey: "A", Consumer: "keyed"}); got != (driver.Erased{}) {
 			r.Errorf("the key of another consumer has erased %+v", got)
