@@ -132,7 +132,12 @@ func (w clusterWork) check(t *testing.T, load citusLoad, workers int, alone node
 			t.Errorf("%s: worker %d does %+v, and a single one %+v", name, i, n, alone)
 		}
 	}
-	if all := w.total(); all.Prepares != 0 || !near(all.Commits, w.transactions) {
+	all := w.total()
+	extra := all.Commits - w.transactions
+	// An outbox counts its backlog every 10 s, with one COMMIT on each worker. Within kit.CitusPatience, that adds up to
+	// 0.06 per message.
+	mayBeCounts := load.outbox && extra > 0 && extra < 0.1
+	if all.Prepares != 0 || !near(extra, 0) && !mayBeCounts {
 		t.Errorf("%s: per message, %.4f transactions, but %.4f COMMIT and %.4f PREPARE", name, w.transactions, all.Commits, all.Prepares)
 	}
 	if w.coordinator.WAL > coordinatorWAL {
