@@ -368,7 +368,15 @@ func TestForgetErasesJobsByTheirKeyAndTheirCause(t *testing.T) {
 		stop()
 		// Release 0.9.0 has stored the cause of a parked job only in its headers.
 		must(r.db.ExecContext(r.Context(), `update inbox_parked set cause_consumer = null, cause_key = null where consumer = 'plain'`))
-		must(r.admin().RetireConsumer(r.Context(), "plain")) // Its dead letters stay.
+		// Its dead letters stay when a consumer with another key takes the name.
+		must(r.admin().RetireConsumer(r.Context(), "plain"))
+		app = r.newApp()
+		_, successor := queueOf("successor", "C")
+		app.Consume("plain", successor, eventID, func(context.Context, *sql.Tx, *inbox.Message) error { return nil },
+			&inbox.Config{ReplacesKey: outbox.KeyFunc().Definition(), Changes: inbox.Changes{Keys: true}})
+		stop = r.start(app)
+		r.eventually("the successor", func() bool { return r.count("inbox where consumer = 'plain'") == 1 })
+		stop()
 
 		if got := r.erase(driver.EraseRequest{MessageKey: "A", Consumer: "keyed"}); got != (driver.Erased{}) {
 			r.Errorf("the key of another consumer has erased %+v", got)

@@ -263,9 +263,6 @@ select `+tenantSQL+`, 'hooks', '/hook' || (n % 3) || '|evt_' || n, `+past+`, `+p
 	}
 	r.register(t, "billing", day)
 	r.insert(t, "inbox_consumers", "consumer, key_definition, first_seen_at, last_seen_at", "hooks", "header:ackafter-endpoint,ackafter-event;v1", r.start, r.start)
-	r.insert(t, "inbox_consumers", "consumer, key_definition, first_seen_at, last_seen_at", "expiry", "header:ackafter-id;v1", r.start, r.start)
-	r.insert(t, "inbox_parked", "tenant, consumer, message_key, source, state, reason, parked_at, updated_at",
-		tenant, "expiry", "j1", "job:expiry", "dead", "permanent error", r.start, r.start)
 	r.insert(t, "inbox_outbox", "destination, lane, message_id, created_at, attempts, retry_at", "mail", 1, "m", r.start, 1, r.start)
 	r.insertKey(t, key("billing", tenant, "open"), inbox.StatusProcessing, r.ago(time.Hour), r.ago(-day))
 	r.insert(t, "inbox_steps", "tenant, consumer, message_key, step, kind, status, started_at", tenant, "billing", "open", "charge", "call", "started", r.start)

@@ -35,7 +35,7 @@ func (d *Dialect) causedJobs(ctx context.Context, run Runner, e *erasure, limit 
 	if err := run(ctx, statement(`select {now}`).Scan((*column.Time)(&now))); err != nil {
 		return jobs, err
 	}
-	parked, err := d.parkedJobsOf(ctx, run, f)
+	parked, err := parkedJobsOf(ctx, run, f)
 	if err != nil {
 		return jobs, err
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/ackafter/ackafter/internal/column"
 	"github.com/ackafter/ackafter/internal/driver"
 	"github.com/ackafter/ackafter/internal/handling"
-	"github.com/ackafter/ackafter/keyfunc"
 )
 
 // This file stores a keyed job with its key, and finds jobs by their cause, which is the message whose handler has added
@@ -84,28 +83,16 @@ func (f *CauseFilter) isCause(where *condition) string {
 // isParkedJob is true if row p of inbox_parked is a job that is not discarded. ";" follows ":" in ASCII.
 const isParkedJob = `{bytewise p.source} > 'job:' and {bytewise p.source} < 'job;' and p.state <> 'discarded'`
 
-// parkedJobScopes returns the scopes of the parked table that can hold jobs. A retired job without a key has lost the binding
-// of its queue, so only its key definition shows what it was.
-func (d *Dialect) parkedJobScopes(ctx context.Context, run Runner, tenant string) ([]Scope, error) {
-	query := statement(`select consumer from @inbox_bindings where kind = $1 or kind = $2 and name like $3
-union select consumer from @inbox_consumers where key_definition = $4`,
-		string(driver.BindsJobKey), string(driver.BindsQueue), driver.JobDestination("%"), keyfunc.Header(handling.HeaderID).Definition())
-	names, err := Query(ctx, run, query, func(name *string) []any { return []any{name} })
-	if err != nil || len(names) == 0 {
-		return nil, err
-	}
-	scopes, err := d.FindScopes(ctx, run, "inbox_parked", KeyRange{Tenant: tenant}, AllScopes)
-	return slices.DeleteFunc(scopes, func(s Scope) bool { return !slices.Contains(names, s.Consumer) }), err
-}
-
-// parkedJobsOf returns the failing and dead jobs that f selects, by id and without their bodies. It reads all parked rows of jobs.
-func (d *Dialect) parkedJobsOf(ctx context.Context, run Runner, f *CauseFilter) (found []driver.ParkedRecord, err error) {
-	scopes, err := d.parkedJobScopes(ctx, run, f.Tenant)
-	if err != nil || len(scopes) == 0 {
+// parkedJobsOf returns the failing and dead jobs that f selects, by id and without their bodies. Once any job has run, it reads
+// the whole parked table: after a job is retired, another consumer can take its name and inherit its dead letters.
+func parkedJobsOf(ctx context.Context, run Runner, f *CauseFilter) (found []driver.ParkedRecord, err error) {
+	// A job runs under the lease of a bucket, whose row is never deleted.
+	hasJobs, err := Exists(ctx, run, `from @inbox_outbox_leases where destination like $1`, driver.JobDestination("%"))
+	if err != nil || !hasJobs {
 		return nil, err
 	}
 	where := newCondition()
-	where.inScopes(scopes)
+	where.equal("p.tenant", f.Tenant)
 	where.and(isParkedJob + ` and (p.cause_key is null or ` + f.isCause(where) + `)`)
 	query := statement(`select `+parkedColumns+`, case when p.cause_key is null then p.headers end, p.cause_key is not null
 from @inbox_parked as p where `+where.sql+` order by p.id`, where.args...)
