@@ -176,8 +176,15 @@ func (s *rabbitSupply) Produce(bodies ...string) {
 	publishTo(s.t, s.ch, s.exchange, "", bodies...)
 }
 
+// Drained waits for the queue's first statistics, so that false means that the broker has counted a message. Those
+// statistics can be from before Produce.
 func (s *rabbitSupply) Drained(subscriber string) bool {
-	messages, unacked := s.queues[subscriber].Depth()
+	s.t.Helper()
+	var messages, unacked int
+	Eventually(s.t, time.Minute, "the broker reports the queue", func() bool {
+		messages, unacked = s.queues[subscriber].Depth()
+		return messages >= 0
+	})
 	return messages == 0 && unacked == 0
 }
 
