@@ -27,6 +27,17 @@ set_part() {
   esac
 }
 
+# rabbitmq_tests prints the -run pattern for the scenarios that the part rabbitmq4 repeats. A test that has a subtest for
+# each broker must be listed, because its own name does not mention RabbitMQ.
+rabbitmq_tests() {
+  local IFS='|' by_broker=(
+    SourceScenario StopOutlastsTheWindow TwoSubscribers TwoInstances MoveToAnotherBroker NewcomerTakesNoMessage
+    NothingIsSentAfterPublishGaveUp RelayCutOff EverySourceShowsALostBroker DatabaseOutage MessageKillsProcess
+    KillsBlameNobody AloneOnAQueue Shop
+  )
+  echo "Rabbit|DeadLettersAreCopied|QueueFleet/(quorum|classic)|KillPoints/././rabbitmq|^Test(${by_broker[*]})$/(?i)rabbitmq"
+}
+
 # services_of PART prints the shared servers of a part, and fails if there is no such part.
 services_of() {
   local common='pg15 pgdurable pgbouncer kafka' queues='rabbitmq elasticmq' mysql='mariadb mysql80 mysql84 mysql96'
