@@ -194,7 +194,7 @@ func TestRoleWithoutOutbox(t *testing.T) {
 	term.run("outbox", "list").expect(t, exitFailure, "42501")
 
 	// A role that sees the messages must not report that it has erased them.
-	owner.exec("grant select on inbox_outbox, inbox_scheduled to " + role)
+	owner.exec("grant select on inbox_outbox, inbox_outbox_leases, inbox_scheduled to " + role)
 	term.run("forget", "A1|paid", "--note", "jo", "--yes").expect(t, exitFailure, "42501", `"complete":false`)
 	owner.exec("grant update, delete on inbox_outbox to " + role)
 	owner.exec("grant insert on inbox_actions to " + role)
