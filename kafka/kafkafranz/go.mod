@@ -6,7 +6,7 @@ go 1.27.0
 replace github.com/ackafter/ackafter => ../../
 
 require (
-	github.com/ackafter/ackafter v0.0.0-20270108171344-3ece5251990e
+	github.com/ackafter/ackafter v0.0.0-20270110132238-5362ee35d15a
 	// The source relies on the order of this version's group callbacks.
 	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
